@@ -3,9 +3,11 @@
 //! An [`Exchange`] holds no socket: the exchange loop in [`crate::http`] drives it, rules and logs only read and
 //! edit it, and so it is tested without any I/O.
 
+mod meter;
 mod peeked;
 mod tracking;
 
+pub(crate) use meter::Meter;
 pub use peeked::Peeked;
 
 use crate::cache::Caching;
@@ -494,7 +496,8 @@ impl Exchange {
     /// Goes on with a backend. What rules of another proxy have set for the way to servers ends there.
     pub fn enter(&mut self, backend: Arc<Backend>) {
         if backend.name != self.frontend.name {
-            self.limits = Limits { client: self.limits.client, ..Limits::default() };
+            self.limits =
+                Limits { client: self.limits.client, tarpit: self.limits.tarpit, ..Limits::default() };
         }
         self.backend = Some(backend);
     }

@@ -84,6 +84,29 @@ pub trait Pieces: Send {
     fn next(&mut self, out: &mut String) -> bool;
 }
 
+/// Returns a body that prints `items` with `write`, about [`PIECE`] bytes at a time.
+pub(crate) fn pieces_of<I>(
+    items: I,
+    write: impl FnMut(I::Item, &mut String) + Send + 'static,
+) -> Box<dyn Pieces>
+where
+    I: Iterator + Send + 'static,
+{
+    struct Listing<I, W>(I, W);
+
+    impl<I: Iterator + Send, W: FnMut(I::Item, &mut String) + Send> Pieces for Listing<I, W> {
+        fn next(&mut self, out: &mut String) -> bool {
+            while out.len() < PIECE {
+                let Some(item) = self.0.next() else { return false };
+                (self.1)(item, out);
+            }
+            true
+        }
+    }
+
+    Box::new(Listing(items, write))
+}
+
 /// Undoes the encoding of a field of a form or query (`%41`, `+`).
 pub(crate) fn decode_field(text: &[u8]) -> String {
     let mut out = Vec::with_capacity(text.len());

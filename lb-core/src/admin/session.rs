@@ -6,6 +6,7 @@ use super::command::{self, Action, Call, Command, Outcome, Severity, Trust, Watc
 use super::{Authority, Change, Context, Level, Local, line, suggest};
 use crate::compile::Plan;
 use crate::extension::{self, LONGEST_PAYLOAD};
+use crate::service::{PIECE, Pieces};
 use std::io;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
@@ -146,8 +147,7 @@ impl Session<'_> {
                 if input.line.trim() == SOCKETS {
                     return Ok(End::Sockets);
                 }
-                let (answer, end) = self.answer(&input.line, input.payload.as_deref()).await;
-                stream.write_all(answer.as_bytes()).await?;
+                let end = self.answer(&input.line, input.payload.as_deref(), &mut stream).await?;
                 if let Some(watch) = self.watch.take() {
                     return follow(stream, watch).await.map(|()| End::Over);
                 }
@@ -214,8 +214,13 @@ impl Session<'_> {
         Some(text + "\n")
     }
 
-    /// Runs all commands of a line; the text to send, and whether the session ends with it.
-    async fn answer(&mut self, line: &str, payload: Option<&str>) -> (String, bool) {
+    /// Runs all commands of a line and sends their output. Returns true if the session ends.
+    async fn answer(
+        &mut self,
+        line: &str,
+        payload: Option<&str>,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<bool> {
         let mut out = String::new();
         let commands = line::commands(line);
         let last = commands.len() - 1;
@@ -223,8 +228,11 @@ impl Session<'_> {
             let words = line::words(command);
             // A payload belongs to the command that its mark stands behind.
             let payload = payload.filter(|_| index == last);
-            if self.execute(&words, payload, &mut out).await {
-                return (out, true);
+            if self.execute(&words, payload, &mut out, stream).await? {
+                return self.send(&mut out, stream).await.map(|()| true);
+            }
+            if out.len() >= PIECE {
+                self.send(&mut out, stream).await?;
             }
             if !is_silent(&words) {
                 out.push('\n');
@@ -233,18 +241,50 @@ impl Session<'_> {
                 out.push_str(&self.prompt());
             }
         }
-        (out, false)
+        self.send(&mut out, stream).await.map(|()| false)
+    }
+
+    /// Sends and clears `out`. A client that stops reading is dropped after the session's timeout.
+    async fn send(&self, out: &mut String, stream: &mut (impl AsyncWrite + Unpin)) -> io::Result<()> {
+        let mut rest = out.as_bytes();
+        while let Some((piece, tail)) = rest.split_at_checked(rest.len().clamp(1, PIECE)) {
+            tokio::time::timeout(self.timeout, stream.write_all(piece)).await??;
+            rest = tail;
+        }
+        out.clear();
+        Ok(())
+    }
+
+    /// Sends a dump piece by piece; traffic on this thread runs between the pieces.
+    async fn send_pieces(
+        &self,
+        mut pieces: Box<dyn Pieces>,
+        out: &mut String,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<()> {
+        self.send(out, stream).await?;
+        while pieces.next(out) {
+            self.send(out, stream).await?;
+            tokio::task::yield_now().await;
+        }
+        Ok(())
     }
 
     /// Runs one command; true when it ends the session.
-    async fn execute(&mut self, words: &[String], payload: Option<&str>, out: &mut String) -> bool {
+    async fn execute(
+        &mut self,
+        words: &[String],
+        payload: Option<&str>,
+        out: &mut String,
+        stream: &mut (impl AsyncWrite + Unpin),
+    ) -> io::Result<bool> {
         if words.is_empty() {
-            return false;
+            return Ok(false);
         }
         if words.len() > MOST_WORDS {
             let text = format!("Too many arguments. Commands must have at most {MOST_WORDS} arguments.");
             self.message(3, &text, out);
-            return false;
+            return Ok(false);
         }
         let here = words.first().is_some_and(|word| word == HERE);
         let words = if here { words.get(1..).unwrap_or_default() } else { words };
@@ -254,19 +294,19 @@ impl Session<'_> {
                 Some(added) => self.execute_added(added, here, words, payload, out).await,
                 None => self.message(6, &suggest::unknown(words, extension), out),
             }
-            return false;
+            return Ok(false);
         };
         if command::is_experimental(words) && !self.experimental {
             self.message(3, "This command is restricted to experimental mode only.", out);
-            return false;
+            return Ok(false);
         }
         if command::is_for_experts(words) && !self.expert {
             self.message(3, "This command is restricted to expert mode only.", out);
-            return false;
+            return Ok(false);
         }
         if command.level > self.level {
             self.message(3, DENIED, out);
-            return false;
+            return Ok(false);
         }
         let deadline = Instant::now() + PATIENCE;
         let shared = !here && self.context.authority.is_shared();
@@ -297,16 +337,21 @@ impl Session<'_> {
             },
             Outcome::Watch(watch) => {
                 self.watch = Some(watch);
-                return true;
+                return Ok(true);
             }
-            Outcome::Session(action) => return self.act(action, out),
+            Outcome::Session(action) => return Ok(self.act(action, out)),
+            Outcome::Pieces(pieces) => self.send_pieces(pieces, out, stream).await?,
+            Outcome::PiecesLater(later) => match later.await {
+                Ok(pieces) => self.send_pieces(pieces, out, stream).await?,
+                Err(text) => self.message(3, &text, out),
+            },
             // Changes have been proposed.
             Outcome::Change(_) | Outcome::Said(..) => {}
         }
         if let Some(why) = stale.filter(|_| command::says_when_stale(words)) {
             out.push_str(&format!("# this may be old: {why}\n"));
         }
-        false
+        Ok(false)
     }
 
     /// Runs one command, and has changed what it wants to be changed.

@@ -2,21 +2,23 @@
 
 mod object;
 mod policy;
+mod store;
 mod vary;
 
 pub use object::Object;
 pub(crate) use policy::{may_store, may_use};
 
 use crate::exchange::Exchange;
+use crate::http::message::path_start;
 use crate::rule::Message;
 use crate::service::{Answer, Service};
 use bytes::Bytes;
-use foldhash::fast::RandomState;
 use haproxy_cfg_parser::model;
 use object::{Draft, Key};
-use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
+use store::Store;
+use vary::Selectors;
 
 /// `max-age` where the section has none.
 const MAX_AGE: u64 = 60;
@@ -31,16 +33,6 @@ pub struct Cache {
     /// The section.
     pub spec: model::Cache,
     store: Mutex<Store>,
-}
-
-#[derive(Debug, Default)]
-struct Store {
-    /// The objects of a key, which differ in what `Vary` names.
-    objects: HashMap<Key, Vec<Arc<Object>>, RandomState>,
-    /// All that were put there, the oldest first; those that are gone since are passed over.
-    order: VecDeque<Arc<Object>>,
-    /// Bytes in use.
-    used: usize,
 }
 
 impl Cache {
@@ -90,96 +82,80 @@ impl Cache {
         let store = self.lock();
         let fits =
             |object: &&Arc<Object>| object.expires > now && object.vary.fits(&exchange.request.headers);
-        store.objects.get(key)?.iter().rev().find(fits).cloned()
+        store.variants(key).iter().rev().find(fits).cloned()
     }
 
     /// Keeps an object, in the place of one that answers the same requests. The oldest go where there is no room.
     pub(crate) fn put(&self, draft: Draft, body: Bytes) {
-        let object = Arc::new(draft.finish(body));
+        let object = draft.finish(body);
         if object.size() > self.size() {
             return;
         }
         let most = usize::try_from(self.spec.max_secondary_entries.unwrap_or(VARIANTS)).unwrap_or(usize::MAX);
-        let now = Instant::now();
-        let mut store = self.lock();
-        let same = store.objects.remove(&object.key).unwrap_or_default();
-        let (mut kept, gone): (Vec<_>, Vec<_>) =
-            same.into_iter().partition(|other| other.expires > now && other.vary != object.vary);
-        store.used -= gone.iter().map(|gone| gone.size()).sum::<usize>();
-        if kept.len() < most {
-            store.used += object.size();
-            kept.push(Arc::clone(&object));
-            store.order.push_back(Arc::clone(&object));
-        }
-        store.objects.insert(object.key.clone(), kept);
-        let size = self.size();
-        store.shrink(size);
+        self.lock().insert(object, most, self.size());
     }
 
     /// Forgets what is kept for a key: a request has changed it.
     pub(crate) fn forget(&self, key: &Key) {
-        let mut store = self.lock();
-        let gone = store.objects.remove(key).unwrap_or_default();
-        store.used -= gone.iter().map(|gone| gone.size()).sum::<usize>();
+        self.lock().remove_if(key, |_| true);
     }
 
     /// The objects that there are, and the blocks that are free.
     pub fn content(&self) -> (Vec<Arc<Object>>, usize) {
         let store = self.lock();
-        let free = self.size().saturating_sub(store.used) / BLOCK;
-        (store.objects.values().flatten().cloned().collect(), free)
+        let free = self.size().saturating_sub(store.used()) / BLOCK;
+        (store.objects().cloned().collect(), free)
+    }
+
+    /// Returns how many exchanges are sending an object that [`Self::content`] returned.
+    pub(crate) fn readers(object: &Arc<Object>) -> usize {
+        Arc::strong_count(object).saturating_sub(Store::REFERENCES + 1)
     }
 }
 
-impl Store {
-    fn has(&self, object: &Arc<Object>) -> bool {
-        self.objects.get(&object.key).is_some_and(|all| all.iter().any(|one| Arc::ptr_eq(one, object)))
-    }
-
-    /// Lets the oldest go until the rest fits.
-    fn shrink(&mut self, size: usize) {
-        while self.used > size {
-            let Some(oldest) = self.order.pop_front() else { break };
-            if !self.has(&oldest) {
-                continue;
-            }
-            if let Some(all) = self.objects.get_mut(&oldest.key) {
-                all.retain(|one| !Arc::ptr_eq(one, &oldest));
-                if all.is_empty() {
-                    self.objects.remove(&oldest.key);
-                }
-            }
-            self.used -= oldest.size();
-        }
-        if self.order.len() > 64 + 2 * self.objects.values().map(Vec::len).sum::<usize>() {
-            // Most of them are gone.
-            let order = std::mem::take(&mut self.order);
-            self.order = order.into_iter().filter(|object| self.has(object)).collect();
-        }
-    }
-}
-
-/// What an exchange has to do with a cache.
+/// Cache state of one exchange, created by `cache-use`.
 #[derive(Debug)]
 pub struct Caching {
     pub(crate) cache: Arc<Cache>,
     pub(crate) key: Key,
-    /// The request may be answered from the cache, and its response be kept.
+    /// The response may be stored.
     pub(crate) is_plain: bool,
+    /// The request may neither use nor fill any cache.
+    pub(crate) is_private: bool,
     /// The response, to be kept once its body is whole.
     pub(crate) draft: Option<Box<Draft>>,
+    /// The object that answers the request unless a later rule intercepts it.
+    pub(crate) hit: Option<Arc<Object>>,
+    /// Request headers as the lookup saw them; later rules may change the request.
+    selectors: Selectors,
 }
 
 impl Caching {
-    /// Of an exchange's request.
-    pub(crate) fn new(cache: &Arc<Cache>, exchange: &Exchange) -> Self {
+    /// Captures the cache key of a request. Returns `None` if the request names no host.
+    pub(crate) fn new(cache: &Arc<Cache>, exchange: &Exchange) -> Option<Self> {
         let request = &exchange.request;
-        let key = [request.authority().unwrap_or_default(), b"\0", request.path_and_query()].concat();
-        Self { cache: Arc::clone(cache), key: key.into(), is_plain: false, draft: None }
+        // Servers may answer each scheme differently. As in HAProxy, a target without one is `https`.
+        let target = request.target();
+        let origin = target.get(..path_start(target)).unwrap_or_default();
+        let scheme: &[u8] = match memchr::memmem::find(origin, b"://") {
+            Some(end) => &origin[..end],
+            None if request.is_plain => b"http",
+            None => b"https",
+        };
+        let key = [scheme, b"\0", request.authority()?, b"\0", request.path_and_query()].concat();
+        Some(Self {
+            cache: Arc::clone(cache),
+            key: key.into(),
+            is_plain: false,
+            is_private: false,
+            draft: None,
+            hit: None,
+            selectors: if cache.varies() { Selectors::of(&request.headers) } else { Selectors::default() },
+        })
     }
 }
 
-/// What answers from a cache.
+/// Service that sends a cached object.
 #[derive(Debug)]
 pub(crate) struct Hit(pub(crate) Arc<Object>);
 

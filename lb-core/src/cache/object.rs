@@ -6,7 +6,7 @@ use crate::http::header::list_elements;
 use crate::http::{HeaderKey, Headers};
 use bytes::Bytes;
 use std::sync::LazyLock;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, UNIX_EPOCH};
 
 /// Host, path and query.
 pub(crate) type Key = Box<[u8]>;
@@ -58,17 +58,23 @@ pub(super) fn opaque(tag: &[u8]) -> &[u8] {
     tag.strip_prefix(b"W/").unwrap_or(tag)
 }
 
-/// Seconds since 1970 of a date as HTTP writes it.
+/// Parses one of the three date formats of RFC 9110 5.6.7 into seconds since 1970.
 pub(super) fn date(text: &[u8]) -> Option<i64> {
     let text = std::str::from_utf8(text).ok()?;
-    jiff::fmt::rfc2822::parse(text.trim()).ok().map(|date| date.timestamp().as_second())
+    let since = httpdate::parse_http_date(text).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since.as_secs()).ok()
 }
 
 impl Object {
     /// Bytes that it takes.
     pub fn size(&self) -> usize {
-        let head: usize = self.headers.iter().map(|(name, value)| name.name().len() + value.len()).sum();
-        (self.key.len() + head + self.body.len()).div_ceil(BLOCK) * BLOCK
+        let header = |(name, value): &(HeaderKey, Vec<u8>)| {
+            size_of::<(HeaderKey, Vec<u8>)>() + name.name().len() + value.len()
+        };
+        let head = self.headers.iter().map(header).sum::<usize>() + self.tag.as_ref().map_or(0, Vec::len);
+        // The index holds a second copy of the key.
+        let own = size_of::<Self>() + 2 * self.key.len() + self.vary.size();
+        (own + head + self.body.len()).div_ceil(BLOCK) * BLOCK
     }
 
     /// Bytes of the body.

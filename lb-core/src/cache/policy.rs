@@ -2,13 +2,13 @@
 
 use super::object::{Draft, date, opaque};
 use super::vary::Vary;
-use super::{Caching, Key};
+use super::{Cache, Caching, Key};
+use crate::clock::unix_seconds;
 use crate::exchange::Exchange;
-use crate::http::header::list_elements;
 use crate::http::message::{Method, Version};
 use crate::http::{HeaderId, HeaderKey, Headers};
 use std::sync::LazyLock;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 static AGE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"age"));
 static DATE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"date"));
@@ -33,74 +33,97 @@ pub(crate) struct Lifetime {
     stays: Duration,
 }
 
-fn directives(headers: &Headers) -> impl Iterator<Item = &[u8]> {
-    headers.values_of(HeaderId::CacheControl).flat_map(list_elements)
+/// Splits at every comma, even inside quotes, so that a stray quote cannot hide a directive.
+fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
+    value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
-fn says(headers: &Headers, wanted: &[u8]) -> bool {
-    directives(headers).any(|word| word.eq_ignore_ascii_case(wanted))
-}
-
-/// The number of a directive like `max-age=5`.
-fn seconds(headers: &Headers, name: &[u8]) -> Option<u64> {
-    directives(headers).find_map(|word| {
-        let (key, value) = word.split_at_checked(name.len())?;
-        let value = value.strip_prefix(b"=").filter(|_| key.eq_ignore_ascii_case(name))?;
-        std::str::from_utf8(value).ok()?.trim_matches('"').parse().ok()
+/// Returns the arguments of every `Cache-Control` directive called `name`; empty where it has none.
+fn arguments<'a>(headers: &'a Headers, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
+    headers.values_of(HeaderId::CacheControl).flat_map(elements).filter_map(move |directive| {
+        let (head, rest) = directive.split_at_checked(name.len())?;
+        let continues = rest.first().is_some_and(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
+        let rest = rest.trim_ascii();
+        (head.eq_ignore_ascii_case(name.as_bytes()) && !continues)
+            .then(|| rest.strip_prefix(b"=").unwrap_or(rest))
     })
 }
 
-/// What the request lets a cache do.
+/// Returns true if one of the directives is present, with or without an argument.
+fn has_any(headers: &Headers, names: &[&str]) -> bool {
+    names.iter().any(|name| arguments(headers, name).next().is_some())
+}
+
+fn has_pragma_no_cache(headers: &Headers) -> bool {
+    headers.values(&PRAGMA).flat_map(elements).any(|word| word.eq_ignore_ascii_case(b"no-cache"))
+}
+
+/// Parses `delta-seconds` (RFC 9111 1.2.2); an overflow saturates.
+fn delta_seconds(text: &[u8]) -> Option<u64> {
+    let digits = std::str::from_utf8(text).ok()?.trim().trim_matches('"');
+    let is_number = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
+    is_number.then(|| digits.parse().unwrap_or(u64::MAX).min(1 << 31))
+}
+
+/// Returns the smallest value of a directive such as `max-age`. An invalid one counts as 0 (RFC 9111 4.2.1).
+fn seconds(headers: &Headers, name: &str) -> Option<u64> {
+    arguments(headers, name).map(|text| delta_seconds(text).unwrap_or(0)).min()
+}
+
+/// Decides whether a cache may answer the request and store its response.
 pub(crate) fn may_use(exchange: &Exchange) -> Leave {
     let request = &exchange.request;
     let headers = &request.headers;
-    // What one client may see is not for others.
-    let is_open = headers.first_of(HeaderId::Authorization).is_none();
+    let is_shared = headers.first_of(HeaderId::Authorization).is_none() && request.version > Version::Http10;
     let is_read = matches!(request.method, Method::Get | Method::Head);
-    let wants_new = says(headers, b"no-cache")
-        || says(headers, b"no-store")
-        || headers.values(&PRAGMA).any(|value| value.eq_ignore_ascii_case(b"no-cache"));
-    let keep = is_open && request.method == Method::Get && !says(headers, b"no-store");
-    Leave { answer: is_open && is_read && !wants_new, keep }
+    // As in HAProxy, any constraint on freshness sends the request to the server.
+    let (bypasses, no_store) = match headers.first_of(HeaderId::CacheControl) {
+        Some(_) => (
+            has_any(headers, &["no-cache", "max-age", "max-stale", "min-fresh"]),
+            has_any(headers, &["no-store"]),
+        ),
+        None => (has_pragma_no_cache(headers), false),
+    };
+    Leave {
+        answer: is_shared && is_read && !bypasses,
+        keep: is_shared && request.method == Method::Get && !no_store,
+    }
 }
 
-/// How long the response may be kept; none: not at all.
-fn lifetime(headers: &Headers, longest: Duration) -> Option<Lifetime> {
-    if [&b"no-store"[..], b"no-cache", b"private"].iter().any(|word| says(headers, word)) {
+/// Returns how long a response may be stored at `now` (seconds since 1970), or `None` if it must not be.
+fn lifetime(headers: &Headers, longest: Duration, now: i64) -> Option<Lifetime> {
+    // `private="..."` and `no-cache="..."` count like the unqualified forms (RFC 9111 5.2.2.4).
+    if has_any(headers, &["no-store", "no-cache", "private"]) || has_pragma_no_cache(headers) {
         return None;
     }
-    let age = match headers.values(&AGE).next() {
-        None => 0,
-        Some(text) => std::str::from_utf8(text).ok()?.trim().parse::<u64>().ok()?,
+    let age = headers.values(&AGE).next().map_or(Some(0), delta_seconds)?;
+    let until_expires = || {
+        // An invalid date is in the past (RFC 9111 5.3).
+        let expires = headers.values(&EXPIRES).map(|text| date(text).unwrap_or(0)).min()?;
+        let sent = headers.values(&DATE).next().and_then(date).unwrap_or(now);
+        let left = (expires - sent - age.cast_signed()).min(expires - now);
+        Some(u64::try_from(left).unwrap_or(0))
     };
-    let expires = || {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?.as_secs();
-        // A date that is none has passed.
-        let at = headers.values(&EXPIRES).next().map(|text| date(text).unwrap_or(0))?;
-        Some(u64::try_from(at).unwrap_or(0).saturating_sub(now))
-    };
-    let said = seconds(headers, b"s-maxage").or_else(|| seconds(headers, b"max-age"));
-    let fresh = said.map(|fresh| fresh.saturating_sub(age)).or_else(expires);
+    let explicit = seconds(headers, "s-maxage").or_else(|| seconds(headers, "max-age"));
     let has_validator = headers.contains(&ETAG) || headers.contains(&MODIFIED);
-    let stays = match fresh {
-        Some(0) => return None,
+    let stays = match explicit.map(|fresh| fresh.saturating_sub(age)).or_else(until_expires) {
         Some(fresh) => Duration::from_secs(fresh).min(longest),
-        None if has_validator => longest,
+        None if has_validator => longest.saturating_sub(Duration::from_secs(age)),
         None => return None,
     };
-    Some(Lifetime { age: Duration::from_secs(age), stays })
+    (!stays.is_zero()).then_some(Lifetime { age: Duration::from_secs(age), stays })
 }
 
-/// The response to be kept; none: it may not be.
-pub(crate) fn may_store(caching: &Caching, exchange: &Exchange) -> Option<Draft> {
-    let (request, response) = (&exchange.request.headers, &exchange.response);
+/// Returns the head to store in `cache`, or `None` if the response must not be stored.
+pub(crate) fn may_store(cache: &Cache, caching: &Caching, exchange: &Exchange) -> Option<Draft> {
+    let response = &exchange.response;
     let headers = &response.headers;
     if response.status != 200 || response.version < Version::Http11 {
         return None;
     }
-    let Lifetime { age, stays } = lifetime(headers, caching.cache.max_age())?;
-    let vary = Vary::of(request, headers)?;
-    if vary != Vary::default() && !caching.cache.varies() {
+    let Lifetime { age, stays } = lifetime(headers, cache.max_age(), unix_seconds())?;
+    let vary = Vary::of(&caching.selectors, headers)?;
+    if vary != Vary::default() && !cache.varies() {
         return None;
     }
     let own = |name: &[u8]| matches!(name, b"age" | b"content-length" | b"transfer-encoding" | b"connection");
@@ -115,4 +138,42 @@ pub(crate) fn may_store(caching: &Caching, exchange: &Exchange) -> Option<Draft>
         age,
         stays,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn lifetime_follows_rfc_9111() {
+        const NOW: i64 = 784_111_777; // Sun, 06 Nov 1994 08:49:37 GMT
+        for (lines, expected) in [
+            ("cache-control: max-age=30", Some(30)),
+            ("cache-control: max-age=\"30\"|age: 10", Some(20)),
+            ("cache-control: max-age=99999999999999999999999", Some(60)),
+            ("cache-control: max-age=0, s-maxage=30", Some(30)),
+            ("cache-control: max-age=30, max-age=5", Some(5)),
+            ("cache-control: max-age=30, private-ext", Some(30)),
+            ("cache-control: max-age=30, Private=\"Set-Cookie\"", None),
+            ("cache-control: max-age=30|cache-control: no-cache=set-cookie", None),
+            ("cache-control: ext=\"a, private, max-age=30", None),
+            ("cache-control: max-age=30, no-store;x", None),
+            ("cache-control: max-age=-1|etag: \"1\"", None),
+            ("cache-control: s-maxage=soon, max-age=30", None),
+            ("pragma: x, no-cache|etag: \"1\"", None),
+            ("etag: \"1\"", Some(60)),
+            ("etag: \"1\"|age: 600", None),
+            ("expires: Sun, 06 Nov 1994 08:49:57 GMT", Some(20)),
+            ("expires: Sunday, 06-Nov-94 08:49:57 GMT|age: 5", Some(15)),
+            ("expires: Sun, 06 Nov 1994 08:49:57 GMT|date: Sun, 06 Nov 1994 08:49:27 GMT|age: 31", None),
+            ("expires: Sun, 06 Nov 1994 08:49:57 UTC|etag: \"1\"", None),
+        ] {
+            let mut headers = Headers::default();
+            for (name, value) in lines.split('|').filter_map(|line| line.split_once(": ")) {
+                headers.append(name.as_bytes(), value.as_bytes());
+            }
+            let stays = lifetime(&headers, Duration::from_secs(60), NOW).map(|found| found.stays.as_secs());
+            assert_eq!(stays, expected, "{lines}");
+        }
+    }
 }

@@ -25,38 +25,52 @@ const KNOWN: [&[u8]; 12] = [
     b"dcb",
 ];
 
-/// What a request has to say to get the response.
+/// The request headers that a stored response may depend on, all lines of each.
+#[derive(Debug, Default)]
+pub(super) struct Selectors(Option<(Vec<Vec<u8>>, Vec<Vec<u8>>)>);
+
+impl Selectors {
+    pub(super) fn of(request: &Headers) -> Self {
+        let referer = request.values_of(HeaderId::Referer).map(<[u8]>::to_vec).collect();
+        Self(Some((referer, request.values(&ORIGIN).map(<[u8]>::to_vec).collect())))
+    }
+}
+
+/// Conditions that a request must meet to receive a stored response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Vary {
     /// Codings that the client takes, in lower case.
     codings: Option<Vec<Vec<u8>>>,
     /// The values of `Referer` and `Origin`.
-    referer: Option<Option<Vec<u8>>>,
-    origin: Option<Option<Vec<u8>>>,
+    referer: Option<Vec<Vec<u8>>>,
+    origin: Option<Vec<Vec<u8>>>,
 }
 
 impl Vary {
-    /// From a response to a request; none: it differs by something that is not looked at.
-    pub(super) fn of(request: &Headers, response: &Headers) -> Option<Self> {
+    /// Returns `None` if the response varies by a header that the cache does not track.
+    pub(super) fn of(request: &Selectors, response: &Headers) -> Option<Self> {
         let mut vary = Self::default();
         for name in response.values(&VARY).flat_map(list_elements) {
             match &name.to_ascii_lowercase()[..] {
                 b"accept-encoding" => vary.codings = Some(codings(response)?),
-                b"referer" => vary.referer = Some(request.first_of(HeaderId::Referer).map(<[u8]>::to_vec)),
-                b"origin" => vary.origin = Some(request.values(&ORIGIN).next().map(<[u8]>::to_vec)),
+                b"referer" => vary.referer = Some(request.0.as_ref()?.0.clone()),
+                b"origin" => vary.origin = Some(request.0.as_ref()?.1.clone()),
                 _ => return None,
             }
         }
         Some(vary)
     }
 
-    /// A request gets the response.
+    /// Returns the heap memory in use, in bytes.
+    pub(super) fn size(&self) -> usize {
+        let lines = [&self.codings, &self.referer, &self.origin].into_iter().flatten().flatten();
+        lines.map(|line| size_of_val(line) + line.len()).sum()
+    }
+
+    /// Returns true if the response may answer this request.
     pub(super) fn fits(&self, request: &Headers) -> bool {
-        let same = |wanted: &Option<Option<Vec<u8>>>, value: Option<&[u8]>| {
-            wanted.as_ref().is_none_or(|wanted| wanted.as_deref() == value)
-        };
-        same(&self.referer, request.first_of(HeaderId::Referer))
-            && same(&self.origin, request.values(&ORIGIN).next())
+        self.referer.as_ref().is_none_or(|lines| request.values_of(HeaderId::Referer).eq(lines))
+            && self.origin.as_ref().is_none_or(|lines| request.values(&ORIGIN).eq(lines))
             && self.codings.as_ref().is_none_or(|codings| codings.iter().all(|coding| takes(request, coding)))
     }
 }

@@ -235,6 +235,8 @@ fn line_specs(line: &model::Bind, side: Side<'_>, ids: &mut Ids, specs: &mut Vec
                 frontend: Default::default(),
                 successor: Default::default(),
                 retired: Default::default(),
+                closing: Default::default(),
+                last_frontend: Default::default(),
                 permit: held,
                 covered: other,
                 probe: probed.map(|at| registry::probe(side.previous, at)),

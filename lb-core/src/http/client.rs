@@ -33,8 +33,8 @@ pub(crate) struct Client {
     /// Lent to the running exchange.
     pub(super) session: Option<Box<Session>>,
     pub(super) plan: Arc<Plan>,
-    /// Servers' connections that only this client may use; boxed, for few clients have some.
-    pub(super) private: Option<Box<Privates>>,
+    /// Servers' connections that only this client may use.
+    pub(super) private: Option<Privates>,
     /// On a stream: what the head of its request, which is in the exchange's memory, says of its connection; none within: the
     /// client is to be answered with 400.
     pub(super) opened: Option<Option<h1::Connection>>,
@@ -248,7 +248,9 @@ impl Client {
 
     /// Does what an idle connection has been woken for; none: it was ended from outside.
     async fn step(&mut self, wake: Wake, tenure: Option<&Tenure>) -> Option<After> {
-        current::refresh(&mut self.plan);
+        if let Some(session) = &self.session {
+            current::refresh_unless(&mut self.plan, || session.listener.is_closing());
+        }
         let mut work = work::take(self.plan.bufsize);
         let after = match wake {
             Wake::Readable if !has_sent(self, &mut work).await => Some(After::KeepAlive),
@@ -318,7 +320,7 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
         return Wake::Readable;
     }
     // A reload wakes the task: who says nothing for long must not keep a plan.
-    let is_news = current::refresh(&mut client.plan);
+    let is_news = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
     let stays = match client.stays.take() {
         Some(stays) if !is_news => stays,
         _ => {
@@ -338,6 +340,7 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
         }
     };
     let listener = &session.listener;
+    let generation = client.plan.generation;
     let mut has_waited = false;
     poll_fn(|cx| {
         if tenure.is_some_and(Tenure::is_over) {
@@ -351,9 +354,10 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
         if client.deadline.poll(cx) {
             return Poll::Ready(Wake::TimedOut);
         }
-        let stops =
-            (phase() >= Phase::Draining && !stays) || phase() == Phase::Stopped || listener.is_retired();
-        if !first && stops {
+        let is_closing = listener.is_closing();
+        let stops = ((is_closing || phase() >= Phase::Draining) && !stays) || phase() == Phase::Stopped;
+        // A client does not retry its first request, so that one is awaited until `hard-stop-after`.
+        if (!first && stops) || (is_closing && current::has_ended(generation)) {
             return Poll::Ready(Wake::Stopping);
         }
         has_waited = true;

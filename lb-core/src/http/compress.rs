@@ -132,6 +132,19 @@ impl Compressor {
         self.coder.deflate.is_none()
     }
 
+    /// Compresses the next part of a body that lb generates itself.
+    pub(super) fn compress(&mut self, data: &[u8], is_last: bool) -> io::Result<Vec<u8>> {
+        if !data.is_empty() {
+            self.coder.add(data, FlushCompress::None, &mut self.out)?;
+        }
+        if is_last {
+            self.end()?;
+        }
+        self.taken += data.len() as u64;
+        self.made += self.out.len() as u64;
+        Ok(std::mem::take(&mut self.out))
+    }
+
     /// Compresses what is in the buffer; false: there is nothing.
     fn step(&mut self, buffer: &mut Buffer) -> io::Result<bool> {
         let malformed = || io::Error::from(io::ErrorKind::InvalidData);

@@ -6,6 +6,7 @@ use super::client::Client;
 use super::exchange::serve_stream;
 use super::h1;
 use super::h2::Shared;
+use super::private::Privates;
 use super::work::{self, Work, give_large, take_large};
 use crate::exchange::{Cause, Exchange, Peeked, Phase as Stage, Session, Times};
 use crate::log;
@@ -14,13 +15,12 @@ use crate::permit::Tenure;
 use crate::plan::Plan;
 use crate::plan::current::{self, on_plan};
 use crate::proxy::Listener;
-use crate::sample::Vars;
 use crate::table::Event;
 use crate::thread::{Phase, Woken, phase, with_waker};
 use haproxy_cfg_parser::model::Timeouts;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
@@ -32,8 +32,7 @@ struct Multiplex {
     io: Io,
     deadline: Deadline,
     session: Box<Session>,
-    /// Variables of the session, as the request that ended last has left them.
-    vars: Arc<Mutex<Vars>>,
+    private: Privates,
     plan: Arc<Plan>,
     shared: Shared,
     /// How much of what was odd about it is counted.
@@ -53,7 +52,7 @@ struct Multiplex {
 struct Opened {
     link: Link,
     session: Box<Session>,
-    vars: Arc<Mutex<Vars>>,
+    private: Privates,
     plan: Arc<Plan>,
     tenure: Option<Arc<Tenure>>,
     head: Option<h1::Connection>,
@@ -92,10 +91,11 @@ fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
         None => Shared::new(plan.http2),
     };
     session.shared = Some(shared.clone());
+    session.vars.share();
     Some(Multiplex {
         io,
         deadline,
-        vars: Arc::new(Mutex::new(std::mem::take(&mut session.vars))),
+        private: Privates::default(),
         shared,
         glitches: 0,
         input,
@@ -113,7 +113,7 @@ impl Multiplex {
     fn run(self) -> impl Future<Output = ()> + Send {
         let mut this = self;
         async move {
-            if let Some(frontend) = Listener::current(&mut this.session.listener) {
+            if let Some(frontend) = Listener::serving(&mut this.session.listener) {
                 frontend.stats.counters.mine().h2sess.inc();
             }
             // Frames that came with the preface may be all that come for now.
@@ -132,7 +132,7 @@ impl Multiplex {
 
     /// Ready when the connection is to be closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        current::refresh(&mut self.plan);
+        current::refresh_unless(&mut self.plan, || self.session.listener.is_closing());
         self.shared.lock().drive(cx.waker());
         loop {
             if self.tenure.as_ref().is_some_and(|tenure| tenure.is_over()) {
@@ -153,7 +153,7 @@ impl Multiplex {
                 return Poll::Ready(());
             }
             let moves = || self.tenure.as_ref().is_some_and(|tenure| tenure.parts());
-            let is_leaving = || phase() >= Phase::Draining || self.session.listener.is_retired() || moves();
+            let is_leaving = || phase() >= Phase::Draining || self.session.listener.is_closing() || moves();
             if !connection.is_left() && is_leaving() {
                 connection.leave();
                 continue;
@@ -266,7 +266,7 @@ impl Multiplex {
     /// Counts and logs what came as requests and was none.
     fn log_malformed(&mut self, count: u32) {
         for _ in 0..count {
-            let Some(frontend) = Listener::current(&mut self.session.listener) else { return };
+            let Some(frontend) = Listener::serving(&mut self.session.listener) else { return };
             let times = Times::begin(self.session.accepted, self.session.accepted_at);
             let mut exchange = Exchange::new(self.session.clone(), frontend, times);
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Stage::Request);
@@ -279,13 +279,13 @@ impl Multiplex {
 
     /// Starts the task of a request.
     fn open(&mut self, slot: usize, head: Option<h1::Connection>, work: Box<Work>) {
-        if let Some(frontend) = Listener::current(&mut self.session.listener) {
+        if let Some(frontend) = Listener::serving(&mut self.session.listener) {
             frontend.stats.counters.mine().h2req.inc();
         }
         let opened = Opened {
             link: Link::Stream(self.shared.stream(slot)),
             session: self.session.clone(),
-            vars: Arc::clone(&self.vars),
+            private: self.private.clone(),
             plan: Arc::clone(&self.plan),
             tenure: self.tenure.clone(),
             head,
@@ -301,9 +301,7 @@ impl Multiplex {
 impl Opened {
     async fn run(self) {
         let woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
-        let Self { link, mut session, vars, plan, tenure, head, since, mut work } = self;
-        let locked = || vars.lock().unwrap_or_else(PoisonError::into_inner);
-        session.vars = locked().clone();
+        let Self { link, session, private, plan, tenure, head, since, mut work } = self;
         let generation = plan.generation;
         work.resume(plan.bufsize);
         let mut client = Client {
@@ -311,7 +309,7 @@ impl Opened {
             deadline: Deadline::default(),
             session: Some(session),
             plan,
-            private: None,
+            private: Some(private),
             opened: Some(head),
             received: None,
             was_tcp: false,
@@ -321,8 +319,5 @@ impl Opened {
         };
         on_plan(generation, tenure.as_deref(), pin!(serve_stream(&mut client, &mut work))).await;
         work::give_bare(work);
-        if let Some(session) = client.session.filter(|session| !session.vars.is_empty()) {
-            *locked() = session.vars;
-        }
     }
 }

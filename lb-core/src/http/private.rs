@@ -5,15 +5,16 @@ use crate::connect::Private;
 use crate::net::Io;
 use crate::proxy::Backend;
 use crate::server::Server;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Most of one client: the default of HAProxy's `max-session-srv-conns`.
 const MOST: usize = 5;
 
-/// The idle ones of one client, the latest last.
-#[derive(Default)]
-pub(super) struct Privates(Vec<Kept>);
+/// The idle private connections of one client, the latest last. The streams of an HTTP/2 connection
+/// share one list; they run on one thread, so the lock is never contended.
+#[derive(Clone, Default)]
+pub(super) struct Privates(Arc<Mutex<Vec<Kept>>>);
 
 struct Kept {
     connection: Private,
@@ -24,19 +25,23 @@ struct Kept {
 }
 
 impl Privates {
+    fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
     /// Keeps a connection; the one that was used longest ago ends where there are too many.
-    pub(super) fn put(&mut self, connection: Private, bound: bool, name: Box<[u8]>) {
-        if self.0.len() >= MOST {
-            self.0.remove(0);
+    pub(super) fn put(&self, connection: Private, bound: bool, name: Box<[u8]>) {
+        let mut all = self.lock();
+        if all.len() >= MOST {
+            all.remove(0);
         }
-        self.0.push(Kept { connection, name, bound });
+        all.push(Kept { connection, name, bound });
     }
 
     /// The server of `backend` that the next request should go to: a login holds there, or the backend wants it so.
     pub(super) fn preferred(&self, backend: &Backend) -> Option<Arc<Server>> {
         let wanted = backend.options.prefer_last_server && backend.balance.spreads();
-        let mut latest = self.0.iter().rev();
-        let kept = latest.find(|kept| {
+        let all = self.lock();
+        let kept = all.iter().rfind(|kept| {
             let server = &kept.connection.server;
             (kept.bound || wanted)
                 && server.backend == backend.name
@@ -47,10 +52,11 @@ impl Privates {
     }
 
     /// Takes one to `server` that requests of this name may use, and whether a login holds on it.
-    pub(super) fn take(&mut self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
+    pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
         let suits = |kept: &Kept| Arc::ptr_eq(&kept.connection.server, server) && *kept.name == *name;
-        while let Some(at) = self.0.iter().rposition(suits) {
-            let Kept { connection: Private { mut io, moves, .. }, bound, .. } = self.0.remove(at);
+        let mut all = self.lock();
+        while let Some(at) = all.iter().rposition(suits) {
+            let Kept { connection: Private { mut io, moves, .. }, bound, .. } = all.remove(at);
             if moves == server.moves() && io.is_quiet() {
                 return Some((io, bound));
             }

@@ -1,6 +1,7 @@
 //! Listening sockets: binding them, and accepting on them.
 
 mod accept;
+mod admission;
 mod bind;
 mod calls;
 mod guest;

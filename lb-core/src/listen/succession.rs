@@ -1,5 +1,6 @@
 //! Addresses across a reload: which stay, which are new, which are gone.
 
+use super::admission::Admission;
 use crate::compile::{BindSpec, Plan};
 use crate::proxy::Listener;
 use std::collections::HashMap;
@@ -10,7 +11,7 @@ use std::sync::atomic::Ordering;
 #[derive(Debug, Default)]
 struct Successions<'a> {
     /// Listeners that stay: what accepted there, and what does now.
-    kept: Vec<(&'a Arc<Listener>, &'a BindSpec)>,
+    kept: Vec<(&'a BindSpec, &'a BindSpec)>,
     /// Listeners to be given up.
     gone: Vec<&'a Arc<Listener>>,
 }
@@ -18,17 +19,17 @@ struct Successions<'a> {
 impl<'a> Successions<'a> {
     /// Compares two plans. An address that is listed several times is paired in order.
     fn between(running: &'a Plan, plan: &'a Plan) -> Self {
-        let mut before: HashMap<String, Vec<&Arc<Listener>>> = HashMap::new();
+        let mut before: HashMap<String, Vec<&BindSpec>> = HashMap::new();
         for spec in running.binds.iter().rev() {
-            before.entry(key(spec)).or_default().push(&spec.listener);
+            before.entry(key(spec)).or_default().push(spec);
         }
         let mut all = Self::default();
         for spec in &plan.binds {
-            if let Some(listener) = before.get_mut(&key(spec)).and_then(Vec::pop) {
-                all.kept.push((listener, spec));
+            if let Some(old) = before.get_mut(&key(spec)).and_then(Vec::pop) {
+                all.kept.push((old, spec));
             }
         }
-        all.gone = before.into_values().flatten().collect();
+        all.gone = before.into_values().flatten().map(|spec| &spec.listener).collect();
         all
     }
 }
@@ -65,12 +66,21 @@ fn key(spec: &BindSpec) -> String {
 /// Lets the listeners of the new plan take over from those of the running one.
 pub fn hand_over(running: &Plan, plan: &Plan) {
     let all = Successions::between(running, plan);
-    for (before, spec) in all.kept {
+    let (admitted, admitting) = (Admission::of(running), Admission::of(plan));
+    for (old, spec) in all.kept {
+        let before = &old.listener;
+        if !admitted.carries_over(old, &admitting, spec)
+            && let Some(frontend) = before.frontend.load_full()
+        {
+            before.last_frontend.get_or_init(|| frontend);
+            before.closing.store(true, Ordering::Release);
+        }
         before.successor.store(Some(Arc::clone(&spec.listener)));
         // Connections move on when they find no frontend here.
         before.frontend.store(None);
     }
     for gone in all.gone {
+        gone.closing.store(true, Ordering::Release);
         gone.retired.store(true, Ordering::Release);
     }
 }

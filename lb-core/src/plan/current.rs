@@ -33,6 +33,11 @@ pub(crate) fn end_before(generation: u64) -> bool {
     is_news
 }
 
+/// Returns true once `hard-stop-after` has passed for the plan of that generation.
+pub(crate) fn has_ended(generation: u64) -> bool {
+    generation < ENDED.get()
+}
+
 /// The plan that this thread's new connections take; none outside traffic threads. The thread lets go of the one before.
 pub(crate) fn plan() -> Option<Arc<Plan>> {
     PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| Arc::clone(plan.load())))
@@ -41,10 +46,16 @@ pub(crate) fn plan() -> Option<Arc<Plan>> {
 /// Replaces a plan that a reload has left behind by the one that runs; true: it was another.
 #[inline]
 pub fn refresh(plan: &mut Arc<Plan>) -> bool {
+    refresh_unless(plan, || false)
+}
+
+/// Like [`refresh`], but keeps the old plan if `is_pinned`, so that `hard-stop-after` applies to the caller.
+#[inline]
+pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> bool) -> bool {
     PLAN.with_borrow_mut(|running| {
         let Some(running) = running else { return false };
         let now = running.load();
-        let is_news = !Arc::ptr_eq(now, plan);
+        let is_news = !Arc::ptr_eq(now, plan) && !is_pinned();
         if is_news {
             *plan = Arc::clone(now);
         }

@@ -83,6 +83,16 @@ impl Compression {
         (said != Self::default()).then_some(said)
     }
 
+    /// Fills each setting that this section leaves unset from `fallback`.
+    pub(crate) fn or(self, fallback: Self) -> Self {
+        Self {
+            algorithms: if self.algorithms.is_empty() { fallback.algorithms } else { self.algorithms },
+            types: if self.types.is_empty() { fallback.types } else { self.types },
+            smallest: if self.smallest == 0 { fallback.smallest } else { self.smallest },
+            offload: self.offload || fallback.offload,
+        }
+    }
+
     /// The algorithm that the client likes best of those that there are.
     pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
         if request.first_of(HeaderId::UserAgent).is_some_and(is_confused) {
@@ -150,11 +160,6 @@ pub fn adapt(said: &Compression, algorithm: Algorithm, asked: Method, response: 
     }
     // The compressed body is another sequence of bytes than the one that the tag stands for.
     let weak = tags.first().filter(|tag| tag.starts_with(b"\"")).map(|tag| [b"W/", *tag].concat());
-    let vary = match headers.values(&VARY).next_back() {
-        Some(value) if list_elements(value).any(|name| name.eq_ignore_ascii_case(b"accept-encoding")) => None,
-        Some(value) if !value.is_empty() => Some([value, b",Accept-Encoding"].concat()),
-        _ => Some(b"Accept-Encoding".to_vec()),
-    };
     let headers = &mut response.headers;
     if let Some(weak) = weak {
         headers.set(&ETAG, &weak);
@@ -163,13 +168,28 @@ pub fn adapt(said: &Compression, algorithm: Algorithm, asked: Method, response: 
     headers.remove_of(HeaderId::TransferEncoding);
     headers.append(b"transfer-encoding", b"chunked");
     response.framing = Framing::Chunked;
-    if let Some(vary) = vary {
-        headers.set(&VARY, &vary);
-    }
+    vary_by_encoding(headers);
     if let Some(token) = algorithm.token() {
         headers.append(b"content-encoding", token.as_bytes());
     }
     true
+}
+
+/// Appends `Accept-Encoding` to the last `Vary` line unless some line already has it.
+fn vary_by_encoding(headers: &mut Headers) {
+    if headers.values(&VARY).flat_map(list_elements).any(|name| name.eq_ignore_ascii_case(b"accept-encoding"))
+    {
+        return;
+    }
+    let mut remaining = headers.values(&VARY).count();
+    if remaining == 0 {
+        return headers.append_key(&VARY, b"Accept-Encoding");
+    }
+    headers.edit_values(&VARY, |value| {
+        remaining -= 1;
+        let separator: &[u8] = if value.is_empty() { b"" } else { b"," };
+        (remaining == 0).then(|| [value, separator, b"Accept-Encoding"].concat())
+    });
 }
 
 /// Takes the request's wish away, so that no server compresses.

@@ -7,8 +7,8 @@ use crate::thread::Limit;
 use crate::tls::Endpoint;
 use haproxy_cfg_parser::model;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
+use std::sync::{Arc, OnceLock};
 
 /// Where connections come from that lb makes itself (`rhttp@BACKEND/SERVER`), and how they are.
 #[derive(Debug)]
@@ -70,6 +70,10 @@ pub struct Listener {
     pub successor: arc_swap::ArcSwapOption<Listener>,
     /// A reload has taken its address away: nothing more is accepted, and its idle connections end.
     pub retired: AtomicBool,
+    /// Its connections end after their current request: a reload removed the address or changed who is admitted.
+    pub(crate) closing: AtomicBool,
+    /// The frontend that admitted its connections, kept for their last request once it is `closing`.
+    pub(crate) last_frontend: OnceLock<Arc<Frontend>>,
     /// Leave to listen; none: the address is always this node's.
     pub permit: Option<Permit>,
     /// Addresses among its own that are not always this node's, where others are.
@@ -103,6 +107,8 @@ impl Listener {
             frontend: Default::default(),
             successor: Default::default(),
             retired: Default::default(),
+            closing: Default::default(),
+            last_frontend: OnceLock::new(),
             permit: None,
             covered: None,
             probe: None,
@@ -150,10 +156,32 @@ impl Listener {
         self.retired.load(Ordering::Relaxed)
     }
 
-    /// Looks at what [`Self::current`] gives, without a count that all threads share.
+    /// Returns true if connections accepted here must end after their current request.
+    #[inline]
+    pub(crate) fn is_closing(&self) -> bool {
+        self.closing.load(Ordering::Relaxed)
+    }
+
+    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`] it never
+    /// crosses a reload that changed who is admitted.
+    pub(crate) fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
+        loop {
+            if let Some(frontend) =
+                listener.frontend.load_full().or_else(|| listener.last_frontend.get().cloned())
+            {
+                return Some(frontend);
+            }
+            *listener = listener.successor.load_full()?;
+        }
+    }
+
+    /// Looks at the frontend that serves an open connection, without a count that all threads share.
     pub fn look<T>(listener: &mut Arc<Self>, look: impl FnOnce(&Frontend) -> T) -> Option<T> {
         loop {
             if let Some(frontend) = &*listener.frontend.load() {
+                return Some(look(frontend));
+            }
+            if let Some(frontend) = listener.last_frontend.get() {
                 return Some(look(frontend));
             }
             let next = listener.successor.load_full()?;

@@ -4,7 +4,7 @@ use super::{Place, Sample};
 use haproxy_cfg_parser::model::{Scope, VarName};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
+use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
 
 /// A variable's scope and name, made an integer at load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -108,20 +108,34 @@ pub struct Vars {
     values: Values,
     waiting: Mutex<Option<Box<Values>>>,
     any_waiting: AtomicBool,
+    /// Holds all values once [`Self::share`] was called; the other fields stay empty then.
+    shared: Option<Arc<Mutex<Values>>>,
 }
 
 impl Clone for Vars {
     fn clone(&self) -> Self {
+        if self.shared.is_some() {
+            return Self { shared: self.shared.clone(), ..Self::default() };
+        }
         let waiting = lock(&self.waiting).clone();
         let any_waiting = AtomicBool::new(waiting.is_some());
-        Self { values: self.values.clone(), waiting: Mutex::new(waiting), any_waiting }
+        Self { values: self.values.clone(), waiting: Mutex::new(waiting), any_waiting, shared: None }
     }
 }
 
 impl Vars {
-    /// There is none.
+    /// Makes all later clones refer to the same variables, as the streams of an HTTP/2 connection do.
+    pub(crate) fn share(&mut self) {
+        self.merge_waiting();
+        let values = std::mem::take(&mut self.values);
+        self.shared.get_or_insert_with(|| Arc::new(Mutex::new(values)));
+    }
+
+    /// Returns true if no variable was ever set.
     pub fn is_empty(&self) -> bool {
-        self.values.is_empty() && !self.any_waiting.load(Ordering::Relaxed)
+        self.values.is_empty()
+            && !self.any_waiting.load(Ordering::Relaxed)
+            && self.shared.as_ref().is_none_or(|shared| lock(shared).is_empty())
     }
 
     /// The value of a variable.
@@ -132,29 +146,28 @@ impl Vars {
         {
             return value.clone();
         }
-        self.values
-            .iter()
-            .find(|(name, _)| *name == key)
-            .and_then(|(_, value)| value.as_ref())
-            .map(Sample::borrow)
+        match self.values.iter().find(|(name, _)| *name == key) {
+            Some((_, value)) => value.as_ref().map(Sample::borrow),
+            None => lock(self.shared.as_ref()?).iter().find(|(name, _)| *name == key)?.1.clone(),
+        }
     }
 
     /// Sets a variable, or removes it with `None`. Nothing has a parent whose variables could be set.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
+        self.merge_waiting();
+        match &self.shared {
+            Some(shared) => put(&mut lock(shared), key, value),
+            None => put(&mut self.values, key, value),
+        }
+    }
+
+    #[inline]
+    fn merge_waiting(&mut self) {
         if std::mem::take(self.any_waiting.get_mut()) {
             let waiting = std::mem::take(self.waiting.get_mut().unwrap_or_else(PoisonError::into_inner));
             for (key, value) in waiting.into_iter().flat_map(|all| *all) {
-                self.put(key, value);
+                put(&mut self.values, key, value);
             }
-        }
-        self.put(key, value);
-    }
-
-    fn put(&mut self, key: VarKey, value: Value) {
-        match self.values.iter_mut().find(|(name, _)| *name == key) {
-            Some(slot) => slot.1 = value,
-            None if value.is_some() && !key.is(Scope::Parent) => self.values.push((key, value)),
-            None => {}
         }
     }
 
@@ -163,13 +176,23 @@ impl Vars {
         if key.is(Scope::Parent) {
             return;
         }
-        lock(&self.waiting).get_or_insert_default().push((key, value));
+        if let Some(shared) = &self.shared {
+            return put(&mut lock(shared), key, value);
+        }
+        let mut waiting = lock(&self.waiting);
+        let waiting = waiting.get_or_insert_default();
+        // One entry per name: a session's list lives as long as its connection.
+        waiting.retain(|(name, _)| *name != key);
+        waiting.push((key, value));
         self.any_waiting.store(true, Ordering::Relaxed);
     }
 
     /// Forgets everything.
     pub fn clear(&mut self) {
         self.values.clear();
+        if self.shared.is_some() {
+            self.shared = None;
+        }
         self.any_waiting = AtomicBool::new(false);
         *self.waiting.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
     }
@@ -182,6 +205,14 @@ impl Vars {
         {
             waiting.retain(|(key, _)| !key.is(Scope::Req));
         }
+    }
+}
+
+fn put(values: &mut Values, key: VarKey, value: Value) {
+    match values.iter_mut().find(|(name, _)| *name == key) {
+        Some(slot) => slot.1 = value,
+        None if value.is_some() && !key.is(Scope::Parent) => values.push((key, value)),
+        None => {}
     }
 }
 

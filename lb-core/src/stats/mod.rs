@@ -22,3 +22,4 @@ pub use value::{Tags, Value};
 
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) use print::stream_stat;

@@ -2,11 +2,13 @@
 
 use super::column::COLUMNS;
 use super::info::{FIELDS, Source};
-use super::row::{Only, Row, rows};
+use super::row::{Only, Row, Walk, rows};
 use super::value::{Tags, Value};
 use super::{Process, column};
 use crate::plan::Plan;
+use crate::service::{PIECE, Pieces};
 use std::fmt::Write;
+use std::sync::Arc;
 
 /// How to print.
 #[derive(Clone, Copy, Debug, Default)]
@@ -32,6 +34,42 @@ pub fn print_stat(plan: &Plan, only: Only, style: Style) -> String {
     }
     end_stat(style, &mut out);
     out
+}
+
+/// Returns the `wanted` rows of `show stat` as a body that is generated while it is sent.
+pub(crate) fn stream_stat(
+    plan: Arc<Plan>,
+    style: Style,
+    wanted: impl Fn(&Row<'_>) -> bool + Send + 'static,
+) -> Box<dyn Pieces> {
+    Box::new(Dump { walk: Walk::new(&plan), plan, style, wanted, began: false, first: true })
+}
+
+struct Dump<F> {
+    plan: Arc<Plan>,
+    walk: Walk,
+    style: Style,
+    wanted: F,
+    began: bool,
+    first: bool,
+}
+
+impl<F: Fn(&Row<'_>) -> bool + Send> Pieces for Dump<F> {
+    fn next(&mut self, out: &mut String) -> bool {
+        if !std::mem::replace(&mut self.began, true) {
+            begin_stat(self.style, out);
+        }
+        while out.len() < PIECE {
+            let Some(row) = self.walk.next(&self.plan) else {
+                end_stat(self.style, out);
+                return false;
+            };
+            if (self.wanted)(&row) {
+                stat_row(&row, std::mem::take(&mut self.first), self.style, out);
+            }
+        }
+        true
+    }
 }
 
 /// What stands before the first row.

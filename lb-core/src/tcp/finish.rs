@@ -3,7 +3,6 @@
 use super::session::Stream;
 use crate::exchange::{Cause, Phase};
 use crate::proxy::{Frontend, ProxyCounters};
-use crate::table::Event;
 use std::time::Instant;
 
 impl Stream {
@@ -48,11 +47,7 @@ impl Stream {
         let now = Instant::now();
         let exchange = &self.exchange;
         let (bytes_in, bytes_out) = (exchange.bytes_in, exchange.bytes_out);
-        self.count(|counters| {
-            counters.bin.add(bytes_in);
-            counters.bout.add(bytes_out);
-        });
-        exchange.count_tracked(&[(Event::BytesIn, bytes_in), (Event::BytesOut, bytes_out)]);
+        self.meter.flush(exchange, bytes_in, bytes_out);
         if let Some(backend) = &exchange.backend {
             exchange.times.spent(now).count(backend.stats.counters.mine());
         }

@@ -5,7 +5,7 @@
 
 use super::flow::{Failed, Flow};
 use crate::clock;
-use crate::exchange::{Cause, Exchange};
+use crate::exchange::{Cause, Exchange, Meter};
 use crate::net::{Deadline, Io};
 use crate::server::Severed;
 use std::future::poll_fn;
@@ -112,6 +112,7 @@ pub(super) struct Relay {
     pub(super) until: Option<Instant>,
     /// Whether the server's side was ended from outside, which ends both.
     pub(super) severed: Option<Arc<Severed>>,
+    pub(super) meter: Meter,
 }
 
 impl Relay {
@@ -124,6 +125,7 @@ impl Relay {
             server_failed: false,
             until: None,
             severed: None,
+            meter: Meter::default(),
         }
     }
 
@@ -139,6 +141,7 @@ impl Relay {
         poll_fn(|cx| {
             let polled = self.poll(cx, client, server, deadline);
             if polled.is_pending() {
+                self.meter.update(exchange, self.up.flow.total, self.down.flow.total);
                 exchange.beat(cx, self.up.write.since.max(self.down.write.since));
             }
             polled

@@ -6,7 +6,7 @@ use super::relay::{Patience, Relay, Side};
 use super::{Peeked, lend};
 use crate::arrival::{Arrival, enter};
 use crate::clock;
-use crate::exchange::{Cause, Exchange, Phase, Session, Times};
+use crate::exchange::{Cause, Exchange, Meter, Phase, Session, Times};
 use crate::http::client::{Client, Prelude};
 use crate::net::{Buffer, Deadline, Io};
 use crate::otel::Event as Traced;
@@ -38,6 +38,7 @@ pub(super) struct Stream {
     woken: Woken,
     /// The log line is written.
     pub(super) logged: bool,
+    pub(super) meter: Meter,
 }
 
 /// What is known of the client's side until it is relayed.
@@ -111,7 +112,18 @@ impl Stream {
         let client = ClientSide { ended: false, heard };
         let entry = Entry::of(exchange.row(plan.generation), &woken);
         deadline.watch(entry.mark());
-        Self { io, deadline, plan, exchange, client, in_backend: None, entry, woken, logged: false }
+        Self {
+            io,
+            deadline,
+            plan,
+            exchange,
+            client,
+            in_backend: None,
+            entry,
+            woken,
+            logged: false,
+            meter: Meter::default(),
+        }
     }
 
     /// Serves the session; true: it goes on as an HTTP client's connection, and nothing has been told of it.
@@ -275,6 +287,7 @@ impl Stream {
 
     /// What the relay's end means for counters and the log.
     fn conclude(&mut self, relay: &Relay) {
+        self.meter = relay.meter;
         self.exchange.bytes_in = relay.up.flow.total;
         self.exchange.bytes_out = relay.down.flow.total;
         if relay.server_failed {

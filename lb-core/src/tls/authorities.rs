@@ -1,6 +1,6 @@
 //! Authorities that peers' certificates are verified by, and what they have revoked (manual 5.1 "ca-file", "crl-file").
 
-use super::pair::{reason, told};
+use super::pair::{certificates, reason, told};
 use crate::sys;
 use haproxy_cfg_parser::World;
 use openssl::error::ErrorStack;
@@ -46,7 +46,7 @@ pub(crate) fn read(path: &str, world: &dyn World) -> Result<Vec<X509>, String> {
     let mut found = Vec::new();
     for file in files {
         let text = world.read(&file).map_err(|error| refuse(reason(&error)))?;
-        found.extend(X509::stack_from_pem(&text).map_err(|error| refuse(told(&error)))?);
+        found.extend(certificates(&text).map_err(|error| refuse(told(&error)))?);
     }
     if found.is_empty() { Err(refuse("no certificate or crl found".into())) } else { Ok(found) }
 }

@@ -1,7 +1,7 @@
 //! Files that belong together: of a folder, of one name with several ends, and issuers of many certificates (manual 3.1
 //! "ssl-load-extra-files", "ssl-load-extra-del-ext", "issuers-chain-path").
 
-use super::pair::{Draft, Part, reason};
+use super::pair::{Draft, Part, certificates, reason};
 use super::settings::Defaults;
 use haproxy_cfg_parser::World;
 use openssl::x509::{X509, X509VerifyResult};
@@ -68,7 +68,7 @@ impl Issuers {
     pub(crate) fn read(&mut self, folder: &str, world: &dyn World) -> Result<(), String> {
         let names = world.list_dir(Path::new(folder)).map_err(|error| reason(&error))?;
         let paths = names.iter().map(|name| PathBuf::from(folder).join(name));
-        let chain = |path: PathBuf| X509::stack_from_pem(&world.read(&path).ok()?).ok();
+        let chain = |path: PathBuf| certificates(&world.read(&path).ok()?).ok();
         self.chains = Arc::new(paths.filter_map(chain).filter(|chain| !chain.is_empty()).collect());
         Ok(())
     }

@@ -111,7 +111,12 @@ pub(crate) fn judge(good: bool, found: &X509StoreContextRef, (own, above): (Igno
             blame.depth.store(depth, Relaxed);
         }
     }
-    if depth == 0 { own.has(error) } else { above.has(error) }
+    let is_ignored = if depth == 0 { own.has(error) } else { above.has(error) };
+    if is_ignored {
+        // Entries left in the thread's error queue would fail the next TLS call of any connection.
+        drop(ErrorStack::get());
+    }
+    is_ignored
 }
 
 #[cfg(test)]

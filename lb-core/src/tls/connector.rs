@@ -128,7 +128,7 @@ impl Connector {
                 name => settings.take(name, value)?,
             }
         }
-        let mut settings = settings.or(&store.defaults.server);
+        let mut settings = settings.or(store.defaults.for_server(&line.place));
         if speaks_http.in_traffic {
             settings.keep(TO_SERVERS);
         }

@@ -13,8 +13,9 @@ use openssl::error::ErrorStack;
 use openssl::pkey::Params;
 use openssl::ssl::{AlpnError, SslContext, SslContextBuilder, SslMethod, SslMode, SslOptions, SslVerifyMode};
 use openssl::x509::{X509, X509Crl, X509Ref};
+use sha2::{Digest, Sha256};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Whose side of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,6 +34,7 @@ pub(crate) struct Trust {
     /// Authorities that clients are not told of.
     further: Arc<Vec<X509>>,
     revoked: Arc<Vec<X509Crl>>,
+    digest: Arc<OnceLock<[u8; 32]>>,
 }
 
 impl Trust {
@@ -47,7 +49,29 @@ impl Trust {
             named: authorities(&settings.ca_file).unwrap_or_default(),
             further: authorities(&settings.ca_verify_file).unwrap_or_default(),
             revoked: path.and_then(|path| files.revoked.get(path.as_str()).cloned()).unwrap_or_default(),
+            digest: Arc::default(),
         }
+    }
+
+    /// Returns a digest of all that decides whether a client's certificate is accepted: the verification
+    /// mode, the ignored errors and the contents of the CA and CRL files. `settings` must be those that
+    /// `self` was found with.
+    pub(crate) fn digest(&self, settings: &Settings) -> &[u8; 32] {
+        self.digest.get_or_init(|| {
+            let verify = settings.verify.unwrap_or_default();
+            let mut digest = Sha256::new_with_prefix([verify as u8]);
+            if verify != Verify::None {
+                let strength = (&settings.client_sigalgs, settings.security_level);
+                digest.update(format!("{:?}", (settings.crt_ignored, settings.ca_ignored, strength)));
+                let authorities = self.named.iter().chain(&*self.further).map(|authority| authority.to_der());
+                let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
+                // Random bytes in place of what cannot be encoded make the digest match no other.
+                contents.for_each(|der| {
+                    digest.update(der.unwrap_or_else(|_| fastrand::u128(..).to_ne_bytes().into()))
+                });
+            }
+            digest.finalize().into()
+        })
     }
 }
 
@@ -178,7 +202,7 @@ pub(crate) fn vouch(context: &mut SslContextBuilder, pairs: &[Arc<Pair>]) -> Res
     if pairs.iter().any(|pair| pair.ocsp_id.get().is_some()) {
         let shown = pairs.to_vec();
         context.set_status_callback(move |session| {
-            let response = shown_by(&shown, session.certificate()).and_then(|pair| pair.ocsp.load_full());
+            let response = shown_by(&shown, session.certificate()).and_then(|pair| pair.current_ocsp());
             match response {
                 Some(response) => library::staple(session, &response).map(|()| true),
                 None => Ok(false),

@@ -19,6 +19,7 @@ use openssl::error::ErrorStack;
 use openssl::ssl::{Ssl, SslContext, SslRef};
 use std::fmt;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 /// Makes sessions for the clients of a `bind` line.
 pub(crate) struct Endpoint {
@@ -31,6 +32,8 @@ pub(crate) struct Endpoint {
     tickets: Arc<Keys>,
     /// Sessions keep what expressions ask for.
     keeps: bool,
+    /// A runtime command has changed [`Table::admission`] since the line was compiled.
+    admission_changed: AtomicBool,
 }
 
 /// What a line says.
@@ -114,7 +117,7 @@ impl Endpoint {
             }
         }
         let defaults = &store.defaults;
-        let mut settings = settings.or(&defaults.bind);
+        let mut settings = settings.or(defaults.for_bind(&bind.place));
         if speaks_http {
             if settings.alpn.is_none() {
                 settings.take("alpn", "h2,http/1.1").map_err(Wrong::Word)?;
@@ -170,6 +173,7 @@ impl Endpoint {
             table,
             line,
             tickets,
+            admission_changed: AtomicBool::new(false),
             keeps: keeps || defaults.bind.keeps_secrets || defaults.capture > 0,
         })
     }
@@ -234,7 +238,14 @@ impl Endpoint {
 
     /// Gives clients other certificates from now on.
     pub(crate) fn show(&self, table: Table) {
+        self.admission_changed.fetch_or(table.admission != self.table.load().admission, Ordering::Relaxed);
         self.table.store(Arc::new(table));
+    }
+
+    /// Returns true if `next` would accept every handshake that this endpoint has accepted.
+    pub(crate) fn admits_like(&self, next: &Self) -> bool {
+        !self.admission_changed.load(Ordering::Relaxed)
+            && self.table.load().admission == next.table.load().admission
     }
 
     /// A session for a client.
@@ -246,6 +257,7 @@ impl Endpoint {
         let table = self.table.load();
         if table.verifies {
             blame::watch(&mut session)?;
+            tickets::limit_lifetime(&mut session, self.line.settings.lifetime)?;
         }
         if table.takes_early {
             library::set_early_data(&mut session, EARLY)?;

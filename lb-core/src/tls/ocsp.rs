@@ -1,9 +1,13 @@
 //! OCSP responses that are sent with certificates (manual 5.1 "crt", RFC 6960).
 
 use crate::sys;
+use openssl::error::ErrorStack;
 use openssl::hash::MessageDigest;
-use openssl::ocsp::{OcspCertId, OcspCertStatus, OcspResponse, OcspResponseStatus};
-use openssl::x509::X509Ref;
+use openssl::ocsp::{OcspCertId, OcspCertStatus, OcspFlag, OcspResponse, OcspResponseStatus};
+use openssl::stack::Stack;
+use openssl::x509::store::X509StoreBuilder;
+use openssl::x509::verify::X509VerifyFlags;
+use openssl::x509::{X509, X509Ref};
 
 /// The id of a certificate that its authority has signed.
 pub(crate) fn id(certificate: &X509Ref, issuer: &X509Ref) -> Option<OcspCertId> {
@@ -31,6 +35,17 @@ pub(crate) fn check(response: &[u8], id: &OcspCertId) -> Result<(), &'static str
     }
     // Clocks may be a few minutes apart.
     found.check_validity(300, None).map_err(|_| "OCSP single response: no longer valid.")
+}
+
+/// Verifies that `issuer`, or a responder that it has authorised, signed a response (RFC 6960 4.2.2.2).
+pub(crate) fn verify(response: &[u8], issuer: &X509) -> Result<(), ErrorStack> {
+    let mut trusted = X509StoreBuilder::new()?;
+    trusted.add_cert(issuer.clone())?;
+    // The issuer is usually an intermediate whose root is not available.
+    trusted.set_flags(X509VerifyFlags::PARTIAL_CHAIN)?;
+    let mut signers = Stack::new()?;
+    signers.push(issuer.clone())?;
+    OcspResponse::from_der(response)?.basic()?.verify(&signers, &trusted.build(), OcspFlag::NO_EXPLICIT)
 }
 
 /// When a response is to be followed by another, in seconds.

@@ -6,6 +6,7 @@ use super::{beside, ocsp};
 use crate::sys::library;
 use arc_swap::ArcSwapOption;
 use haproxy_cfg_parser::World;
+use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
 use openssl::nid::Nid;
@@ -14,6 +15,7 @@ use openssl::pkey::{Id, PKey, Params, Private};
 use openssl::x509::{X509, X509Ref, X509VerifyResult};
 use std::io;
 use std::path::Path;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// Files that a certificate was read from, as they are shown.
@@ -72,6 +74,8 @@ pub(crate) struct Pair {
     pub(crate) ocsp_id: OnceLock<Vec<u8>>,
     /// The response that clients get. Commands may give another.
     pub(crate) ocsp: ArcSwapOption<Vec<u8>>,
+    /// `nextUpdate` of that response in seconds since 1970.
+    ocsp_expires: AtomicI64,
 }
 
 impl Draft {
@@ -81,7 +85,7 @@ impl Draft {
     /// There is no certificate in it: why, in HAProxy's words.
     pub(crate) fn read(text: &[u8], file: &str) -> Result<Self, String> {
         let wrong = |why: String| format!("unable to load certificate from file '{file}': {why}.");
-        let mut certificates = X509::stack_from_pem(text).map_err(|error| wrong(told(&error)))?.into_iter();
+        let mut certificates = self::certificates(text).map_err(|error| wrong(told(&error)))?.into_iter();
         let certificate = certificates.next().ok_or_else(|| wrong("no start line".into()))?;
         let has_parameters = memchr::memmem::find(text, b"BEGIN DH PARAMETERS").is_some();
         let parameters = if has_parameters { Dh::params_from_pem(text).ok() } else { None };
@@ -101,9 +105,9 @@ impl Draft {
                 Some(key) => self.key = Some(key),
                 None => return false,
             },
-            Part::Issuer => match X509::from_pem(content) {
-                Ok(issuer) => self.issuer = Some(issuer),
-                Err(_) => return false,
+            Part::Issuer => match certificates(content).ok().and_then(|all| all.into_iter().next()) {
+                Some(issuer) => self.issuer = Some(issuer),
+                None => return false,
             },
             Part::Ocsp => self.ocsp = Some(content.to_vec()),
             Part::Sctl => match content {
@@ -144,7 +148,7 @@ impl Draft {
     }
 
     /// The authority that has signed the certificate, of those that came with it.
-    fn signer(&self) -> Option<&X509> {
+    pub(crate) fn signer(&self) -> Option<&X509> {
         let certificate = self.certificate.as_ref()?;
         let has_signed = |authority: &&X509| authority.issued(certificate) == X509VerifyResult::OK;
         // One that was named is taken at its word; a response for another is refused later.
@@ -173,14 +177,19 @@ impl Draft {
                 )
             })?;
             match ocsp::check(bytes, &id) {
-                Ok(()) => response = Some(Arc::new(bytes.clone())),
+                Ok(()) => response = Some(bytes.clone()),
                 Err(why) => remark = Some(format!("Loading: {why}. Content will be ignored.")),
             }
             crate::sys::ocsp_id(&id).into_iter().for_each(|id| drop(ocsp_id.set(id)));
         }
         let names = names(&certificate);
-        let ocsp = ArcSwapOption::new(response);
-        Ok((Pair { name: name.into(), certificate, key, parts: self, names, ocsp_id, ocsp }, remark))
+        let (ocsp, ocsp_expires) = Default::default();
+        let pair =
+            Pair { name: name.into(), certificate, key, parts: self, names, ocsp_id, ocsp, ocsp_expires };
+        if let Some(response) = response {
+            pair.set_ocsp(response);
+        }
+        Ok((pair, remark))
     }
 }
 
@@ -188,6 +197,19 @@ impl Pair {
     /// The kind of its key: a client may be able to verify one kind and not another.
     pub(crate) fn kind(&self) -> Id {
         self.key.id()
+    }
+
+    /// Replaces the OCSP response, which the caller has checked.
+    pub(crate) fn set_ocsp(&self, response: Vec<u8>) {
+        let expires = self.identity().and_then(|id| ocsp::end(&response, &id));
+        self.ocsp.store(Some(Arc::new(response)));
+        self.ocsp_expires.store(expires.unwrap_or(0), Ordering::Release);
+    }
+
+    /// Returns the OCSP response to staple. Clients reject an expired one, so that is left out.
+    pub(crate) fn current_ocsp(&self) -> Option<Arc<Vec<u8>>> {
+        let is_current = crate::clock::unix_seconds() <= self.ocsp_expires.load(Ordering::Acquire);
+        is_current.then(|| self.ocsp.load_full()).flatten()
     }
 
     /// Has it get responses, also where no file has one.
@@ -282,6 +304,57 @@ pub(crate) fn read_named(
     }
     defaults.issuers.complete(&mut draft);
     Ok(draft)
+}
+
+/// Converts a time in a certificate to seconds since 1970.
+pub(crate) fn unix_time(time: &Asn1TimeRef) -> Option<i64> {
+    let passed = Asn1Time::from_unix(0).ok()?.diff(time).ok()?;
+    Some(i64::from(passed.days) * 86_400 + i64::from(passed.secs))
+}
+
+/// Parses all certificates of a PEM text, including `TRUSTED CERTIFICATE` blocks, whose trailing trust
+/// settings are dropped. A certificate whose settings reject any use is left out.
+pub(crate) fn certificates(text: &[u8]) -> Result<Vec<X509>, ErrorStack> {
+    const TRUSTED: &str = "TRUSTED CERTIFICATE-----";
+    if memchr::memmem::find(text, TRUSTED.as_bytes()).is_none() {
+        return X509::stack_from_pem(text);
+    }
+    let mut all = Vec::new();
+    for block in String::from_utf8_lossy(text).split("-----BEGIN ").skip(1) {
+        let Some(body) = block.strip_prefix(TRUSTED) else {
+            all.extend(X509::stack_from_pem(format!("-----BEGIN {block}").as_bytes())?);
+            continue;
+        };
+        let base64: String = body.split("-----").next().unwrap_or_default().split_whitespace().collect();
+        let der = openssl::base64::decode_block(&base64)?;
+        let certificate = X509::from_der(&der)?;
+        if !rejects_uses(der.get(certificate.to_der()?.len()..).unwrap_or_default()) {
+            all.push(certificate);
+        }
+    }
+    Ok(all)
+}
+
+/// Returns true if OpenSSL's `X509_CERT_AUX` has a list of rejected uses, or cannot be parsed.
+fn rejects_uses(aux: &[u8]) -> bool {
+    const TRUSTED: u8 = 0x30;
+    const REJECTED: u8 = 0xa0;
+    /// Splits a DER value into its content and what follows it.
+    fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
+        match der {
+            [_, 0x81, length, rest @ ..] => rest.split_at_checked(usize::from(*length)),
+            [_, length, rest @ ..] if *length < 0x80 => rest.split_at_checked(usize::from(*length)),
+            [_, 0x82, high, low, rest @ ..] => {
+                rest.split_at_checked(usize::from(u16::from_be_bytes([*high, *low])))
+            }
+            _ => None,
+        }
+    }
+    let after_trusted = split(aux).and_then(|(fields, _)| match fields.first() {
+        Some(&TRUSTED) => split(fields).map(|(_, rest)| rest),
+        _ => Some(fields),
+    });
+    !aux.is_empty() && after_trusted.is_none_or(|fields| fields.first() == Some(&REJECTED))
 }
 
 /// The names of a certificate.

@@ -5,7 +5,9 @@ use super::blame::{self, Ignored};
 use super::made;
 use super::protocols::Protocols;
 use super::versions::Versions;
-use haproxy_cfg_parser::model::Global;
+use haproxy_cfg_parser::model::{Class, Config, Place, Word};
+use std::collections::HashMap;
+use std::sync::Arc;
 
 /// Whether the peer must have a certificate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -189,13 +191,59 @@ pub(crate) struct Defaults {
     pub(crate) capture: usize,
     /// `tune.ssl.ssl-ctx-cache-size`: how many made certificates are kept.
     pub(crate) made: usize,
+    /// `bind` and `server` settings of lines that stand before an `ssl-default-*` line, which does not affect them.
+    earlier: HashMap<Place, Arc<(Settings, Settings)>>,
 }
+
+/// Prefix of the global keywords that apply only to the lines after them.
+const POSITIONAL: &str = "ssl-default-";
 
 impl Defaults {
     /// Reads the global section; what is wrong there has been told when it was parsed.
-    pub(crate) fn of(global: &Global) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
+        let lines = &config.global.tls;
+        let total = lines.iter().filter(|(name, _)| name.starts_with(POSITIONAL)).count();
+        let mut all = Self::after(lines, total);
+        let is_relevant = |word: &Word| {
+            word.class == Class::Keyword
+                && (word.name.starts_with(POSITIONAL)
+                    || matches!(word.name, "bind" | "server" | "server-template" | "peer"))
+        };
+        let (mut seen, mut current) = (0, None);
+        for used in config.uses.of(is_relevant) {
+            if seen == total {
+                break;
+            } else if used.word.name.starts_with(POSITIONAL) {
+                (seen, current) = (seen + 1, None);
+            } else {
+                let settings = current.get_or_insert_with(|| {
+                    let Self { bind, server, .. } = Self::after(lines, seen);
+                    Arc::new((bind, server))
+                });
+                all.earlier.insert(used.place, Arc::clone(settings));
+            }
+        }
+        all
+    }
+
+    /// Returns the defaults for the `bind` line at `place`.
+    pub(crate) fn for_bind(&self, place: &Place) -> &Settings {
+        self.earlier.get(place).map_or(&self.bind, |earlier| &earlier.0)
+    }
+
+    /// Returns the defaults for the `server` line at `place`.
+    pub(crate) fn for_server(&self, place: &Place) -> &Settings {
+        self.earlier.get(place).map_or(&self.server, |earlier| &earlier.1)
+    }
+
+    /// Applies all global TLS lines, but only the first `positional` of the `ssl-default-*` ones.
+    fn after(lines: &[(String, Vec<String>)], mut positional: usize) -> Self {
         let mut all = Self { ocsp_delays: (300, 3600), made: made::KEPT, ..Self::default() };
-        for (name, words) in &global.tls {
+        for (name, words) in lines {
+            if name.starts_with(POSITIONAL) {
+                let Some(left) = positional.checked_sub(1) else { continue };
+                positional = left;
+            }
             let value = words.first().map_or("", String::as_str);
             match name.as_str() {
                 "crt-base" => all.crt_base = Some(value.to_owned()),

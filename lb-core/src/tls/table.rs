@@ -9,13 +9,16 @@ use super::pair::{Pair, told};
 use super::protocols::TO_CLIENTS;
 use super::settings::{Defaults, Settings, Verify};
 use super::store::Files;
+use crate::plan::fingerprint;
 use crate::sys::library;
 use openssl::dh::Dh;
 use openssl::error::ErrorStack;
 use openssl::pkey::Params;
 use openssl::ssl::{SslContext, SslContextBuilder, SslRef};
+use sha2::{Digest, Sha256};
 use std::collections::hash_map::Entry;
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
 /// A certificate as a line has it.
@@ -54,6 +57,8 @@ pub(crate) struct Table {
     pub(crate) verifies: bool,
     /// Some clients may send early data.
     pub(crate) takes_early: bool,
+    /// Digest of the conditions under which a handshake succeeds. Renewing a certificate does not change it.
+    pub(crate) admission: u64,
 }
 
 /// Certificates for one set of names, of different kinds of keys, and how their sessions are made.
@@ -133,7 +138,8 @@ impl Table {
         choices.values().chain(&default).try_for_each(|choice| choice.fit())?;
         let verifies = shown.iter().any(|one| one.settings.verify.unwrap_or_default() != Verify::None);
         let takes_early = shown.iter().any(|one| one.settings.early == Some(true));
-        Ok(Self { shown, names: Arc::new(names), choices, default, maker, verifies, takes_early })
+        let admission = admission(&shown, &trusts, is_strict);
+        Ok(Self { shown, names: Arc::new(names), choices, default, maker, verifies, takes_early, admission })
     }
 
     /// The same table with another certificate in the place of one; none where that changes more than its own choices:
@@ -171,6 +177,7 @@ impl Table {
             maker: self.maker.as_ref().map(|maker| maker.anew(with)),
             verifies: self.verifies,
             takes_early: self.takes_early,
+            admission: self.admission,
         }))
     }
 
@@ -180,6 +187,26 @@ impl Table {
         let made = || self.maker.as_ref()?.choose(name?);
         self.choices.get(&set[..]).cloned().or_else(made).or_else(|| self.default.clone())
     }
+}
+
+/// Computes [`Table::admission`].
+fn admission(shown: &[Arc<Shown>], trusts: &HashMap<*const Settings, Trust>, is_strict: bool) -> u64 {
+    let mut policies: HashMap<*const Settings, u64> = HashMap::new();
+    let mut policy = |one: &Shown| {
+        let (settings, address) = (&one.settings, Arc::as_ptr(&one.settings));
+        *policies.entry(address).or_insert_with(|| {
+            let trust = trusts.get(&address).map(|trust| trust.digest(settings));
+            fingerprint(&(trust, settings.versions, &settings.ciphers, &settings.ciphersuites))
+        })
+    };
+    let distinct: BTreeSet<u64> = shown.iter().map(|one| policy(one)).collect();
+    let mut hasher = DefaultHasher::new();
+    (is_strict, &distinct).hash(&mut hasher);
+    // Server names matter only where they select a policy or refuse the client.
+    if is_strict || distinct.len() > 1 {
+        shown.iter().for_each(|one| (policy(one), one.all_names(), one.is_default).hash(&mut hasher));
+    }
+    hasher.finish()
 }
 
 /// Tries a certificate out.
@@ -263,10 +290,12 @@ impl Choice {
         show(&mut context, &self.pairs, &self.parameters)?;
         vouch(&mut context, &self.pairs)?;
         kept::name(&mut context, &self.pairs)?;
-        // Sessions are resumed where clients are asked for the same.
-        let files = [&self.settings.ca_file, &self.settings.ca_verify_file, &self.settings.crl_file];
-        let identity = crate::plan::fingerprint(&(files, self.settings.verify)).to_be_bytes();
-        context.set_session_id_context(&identity)?;
+        // A resumed session is not verified again, so it is valid only where verification would be the same.
+        let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
+        for pair in &self.pairs {
+            identity.update(pair.certificate.to_der()?);
+        }
+        context.set_session_id_context(&identity.finalize())?;
         Ok(context.build())
     }
 }

@@ -1,6 +1,8 @@
 //! Keys of session tickets (manual 5.1 "tls-ticket-keys"): those of files, and those that lines without a file have.
 
+use super::pair::unix_time;
 use super::store::decode;
+use crate::clock::unix_seconds;
 use crate::sys::ticket::Seal;
 use arc_swap::ArcSwap;
 use base64::Engine;
@@ -13,8 +15,9 @@ use openssl::error::ErrorStack;
 use openssl::ex_data::Index;
 use openssl::rand::rand_bytes;
 use openssl::ssl::{Ssl, SslRef, SslVersion};
-use sha2::Sha256;
+use sha2::{Digest, Sha256};
 use std::path::Path;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 /// How many keys of a file count: the last ones.
@@ -179,6 +182,67 @@ pub(crate) fn lend(session: &mut SslRef, keys: &Arc<Keys>) -> Result<(), ErrorSt
     Ok(())
 }
 
+/// Lifetime of a session without `tune.ssl.lifetime`, in seconds: OpenSSL's default.
+const DEFAULT_LIFETIME: i64 = 7200;
+
+/// Limits how long the verification of a client's certificate stays valid.
+///
+/// The library gives every renewed ticket a full lifetime, so a client that keeps resuming would never
+/// be verified again. The deadline of the full handshake is therefore passed from ticket to ticket in
+/// the last four bytes of the IV, which the ticket's MAC covers.
+struct Expiry {
+    lifetime: i64,
+    /// Deadline of the ticket that the client presented, in seconds since 1970.
+    presented: AtomicU32,
+}
+
+impl Expiry {
+    fn index() -> Result<Index<Ssl, Self>, ErrorStack> {
+        static INDEX: OnceLock<Index<Ssl, Expiry>> = OnceLock::new();
+        match INDEX.get() {
+            Some(index) => Ok(*index),
+            None => Ssl::new_ex_index().map(|index| *INDEX.get_or_init(|| index)),
+        }
+    }
+
+    /// Hides the deadline, by which an observer could otherwise link a client's tickets.
+    fn mask(key: &Key, iv: &[u8; 16]) -> u32 {
+        let digest = Sha256::new_with_prefix(&key.mac).chain_update(&iv[..12]).finalize();
+        u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
+    }
+
+    /// Writes the session's deadline into the random IV of a new ticket.
+    fn stamp(&self, session: &SslRef, key: &Key, iv: &mut [u8; 16]) {
+        let deadline = match session.peer_certificate() {
+            None => u32::MAX,
+            Some(_) if session.session_reused() => self.presented.load(Ordering::Relaxed),
+            Some(certificate) => {
+                let now = unix_seconds();
+                // A certificate that has already expired was accepted by `crt-ignore-err`.
+                let not_after = unix_time(certificate.not_after()).filter(|end| *end >= now);
+                let deadline = now.saturating_add(self.lifetime).min(not_after.unwrap_or(i64::MAX));
+                u32::try_from(deadline).unwrap_or(u32::MAX)
+            }
+        };
+        let masked = deadline ^ Self::mask(key, iv);
+        iv[12..].copy_from_slice(&masked.to_be_bytes());
+    }
+
+    /// Reads the deadline of a presented ticket. Returns false if it has passed.
+    fn accept(&self, key: &Key, iv: &[u8; 16]) -> bool {
+        let deadline = u32::from_be_bytes([iv[12], iv[13], iv[14], iv[15]]) ^ Self::mask(key, iv);
+        self.presented.store(deadline, Ordering::Relaxed);
+        unix_seconds() <= i64::from(deadline)
+    }
+}
+
+/// Makes a session with a client certificate resumable for at most `lifetime` seconds after its full handshake.
+pub(crate) fn limit_lifetime(session: &mut SslRef, lifetime: Option<i64>) -> Result<(), ErrorStack> {
+    let lifetime = lifetime.filter(|seconds| *seconds > 0).unwrap_or(DEFAULT_LIFETIME);
+    session.set_ex_data(Expiry::index()?, Expiry { lifetime, presented: AtomicU32::new(0) });
+    Ok(())
+}
+
 /// Seals tickets with the keys that their sessions have.
 pub(crate) struct Shared;
 
@@ -196,17 +260,23 @@ impl Seal for Shared {
             |key: &Key| if key.cipher.len() == 16 { Cipher::aes_128_cbc() } else { Cipher::aes_256_cbc() };
         let keys = keys.keys.load();
         let sealing = sealing(&keys);
+        let expiry = Expiry::index().ok().and_then(|index| session.ex_data(index));
         if seals {
             *name = sealing.name;
-            let ready = rand_bytes(start).is_ok()
+            let is_random = rand_bytes(start).is_ok();
+            if let Some(expiry) = expiry {
+                expiry.stamp(session, sealing, start);
+            }
+            let ready = is_random
                 && cipher.encrypt_init(Some(method(sealing)), Some(&sealing.cipher), Some(start)).is_ok()
                 && mac(&sealing.mac);
             // Without a ticket the session cannot be resumed, and that is all.
             return i32::from(ready);
         }
         let Some(key) = keys.iter().find(|key| key.name == *name) else { return 0 };
-        let ready =
-            mac(&key.mac) && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(start)).is_ok();
+        let ready = expiry.is_none_or(|expiry| expiry.accept(key, start))
+            && mac(&key.mac)
+            && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(start)).is_ok();
         match ready {
             false => 0,
             // In TLS 1.3 a ticket is for one use (RFC 8446 C.4).

@@ -43,6 +43,8 @@ struct Entry {
     last: Option<i64>,
     good: u32,
     bad: u32,
+    /// Failures since the last success, which determine the back-off.
+    consecutive_failures: u32,
     outcome: u8,
 }
 
@@ -55,7 +57,19 @@ impl Entry {
         let id = hex(&crate::sys::ocsp_id(&*pair.identity()?)?, false);
         let request = request.to_der().ok()?;
         let (next, last, place) = (0, None, usize::MAX);
-        Some(Self { once: false, place, request, url, id, next, last, good: 0, bad: 0, outcome: 0 })
+        Some(Self {
+            once: false,
+            place,
+            request,
+            url,
+            id,
+            next,
+            last,
+            good: 0,
+            bad: 0,
+            consecutive_failures: 0,
+            outcome: 0,
+        })
     }
 }
 
@@ -211,6 +225,18 @@ impl Store {
         true
     }
 
+    /// Checks that a fetched response is about the certificate `name` and carries a valid signature.
+    ///
+    /// # Errors
+    /// The reason, in HAProxy's words.
+    pub(crate) fn verify_ocsp(&self, name: &str, response: &[u8]) -> Result<(), &'static str> {
+        let pair = self.files().certificates.get(name).and_then(Known::pair).cloned();
+        let found = pair.as_ref().and_then(|pair| pair.identity().zip(pair.parts.signer()));
+        let (id, issuer) = found.ok_or("the certificate has no issuer")?;
+        ocsp::check(response, &id)?;
+        ocsp::verify(response, issuer).map_err(|_| "OCSP_basic_verify() failed")
+    }
+
     /// Notes what has become of an update, and when the next is due. Returns how many have succeeded, and failed.
     pub(crate) fn noted(&self, name: &str, outcome: u8) -> (u32, u32) {
         let end = match self.files().certificates.get(name).and_then(Known::pair) {
@@ -225,13 +251,16 @@ impl Store {
         entry.outcome = outcome;
         if outcome == 1 {
             entry.good += 1;
+            entry.consecutive_failures = 0;
             entry.last = Some(unix_seconds());
-            let left = end.map_or(longest, |end| end - unix_seconds());
-            entry.next = unix_seconds() + left.clamp(shortest, longest.max(shortest));
+            let left = end.map_or(i64::MAX, |end| end - unix_seconds());
+            // Renew halfway, so that the next response arrives before this one expires.
+            entry.next = unix_seconds() + (left / 2).clamp(shortest, longest.max(shortest));
         } else {
             entry.bad += 1;
+            entry.consecutive_failures += 1;
             // Each failure in a row doubles the pause.
-            let pause = shortest.saturating_mul(1 << entry.bad.min(6)) / 2;
+            let pause = shortest.saturating_mul(1 << entry.consecutive_failures.min(6)) / 2;
             entry.next = unix_seconds() + pause.clamp(1, longest.max(1));
         }
         let counts = (entry.good, entry.bad);

@@ -28,6 +28,7 @@ pub(super) use shared::{is_shared, says_when_stale};
 use super::change::Change;
 use super::{Context, Level, is_named};
 use crate::compile::Plan;
+use crate::service::Pieces;
 pub(super) use show::events::Watch;
 use std::future::Future;
 use std::pin::Pin;
@@ -110,12 +111,16 @@ impl Call<'_> {
 }
 
 /// A text that is not there yet.
-pub(super) type Later = Pin<Box<dyn Future<Output = Result<String, String>> + Send>>;
+pub(super) type Later<T = String> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
 
 /// What a command comes to.
 pub(super) enum Outcome {
     /// A dump, printed as it is.
     Dump(String),
+    /// A dump of unbounded size, generated while it is sent.
+    Pieces(Box<dyn Pieces>),
+    /// [`Self::Pieces`] whose data must be gathered first, or the reason why that failed.
+    PiecesLater(Later<Box<dyn Pieces>>),
     /// A message, which `set severity-output` may mark.
     Info(String),
     /// Why it failed.

@@ -1,9 +1,11 @@
 //! Commands about stick tables.
 
 use super::{Call, Command, Level, Outcome};
+use crate::service::{PIECE, Pieces};
 use crate::table::{Cell, Column, Data, Entry, Table, parse_key, write_key};
 use haproxy_cfg_parser::model::KeyType;
 use std::cmp::Ordering;
+use std::collections::BinaryHeap;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -136,9 +138,9 @@ fn run(call: &Call<'_>, act: Act) -> Answer {
                 let text = "content-based lookup is only supported with the \"show\" and \"clear\" actions";
                 return Err(text.to_owned());
             }
-            Ok(many(call, act, &table, &filters(call, &table)?))
+            Ok(many(call, act, &table, filters(call, &table)?))
         }
-        "" if act != Act::Set => Ok(many(call, act, &table, &[])),
+        "" if act != Act::Set => Ok(many(call, act, &table, Vec::new())),
         _ => Err(act.usage()),
     }
 }
@@ -170,7 +172,7 @@ fn one(call: &Call<'_>, act: Act, table: &Table, entry: Option<Arc<Entry>>) -> A
 }
 
 /// Shows or clears the entries that all filters admit.
-fn many(call: &Call<'_>, act: Act, table: &Table, filters: &[Filter]) -> Outcome {
+fn many(call: &Call<'_>, act: Act, table: &Arc<Table>, filters: Vec<Filter>) -> Outcome {
     let mut out = String::new();
     if act == Act::Show {
         title(table, &mut out);
@@ -179,20 +181,77 @@ fn many(call: &Call<'_>, act: Act, table: &Table, filters: &[Filter]) -> Outcome
             return Outcome::Dump(out);
         }
     }
-    let mut entries = Vec::new();
-    table.each(|entry| {
-        if filters.iter().all(|filter| filter.admits(table, entry)) {
-            entries.push(Arc::clone(entry));
-        }
-    });
-    entries.sort_unstable_by(|one, other| one.key.cmp(&other.key));
-    for entry in entries {
-        match act {
-            Act::Show => line(table, &entry, &mut out),
-            _ => drop(table.clear(&entry)),
-        }
+    Outcome::Pieces(Box::new(Scan {
+        table: Arc::clone(table),
+        act,
+        filters,
+        title: out,
+        part: 0,
+        sorted: BinaryHeap::new(),
+    }))
+}
+
+/// A pass over a whole table, in steps short enough for a traffic thread.
+///
+/// Each of the first steps filters and sorts one part of the table; the rest merge the parts by key.
+struct Scan {
+    table: Arc<Table>,
+    act: Act,
+    filters: Vec<Filter>,
+    title: String,
+    part: usize,
+    sorted: BinaryHeap<Run>,
+}
+
+/// Entries in descending order of their keys. The run with the smallest last key is the greatest.
+struct Run(Vec<Arc<Entry>>);
+
+impl Ord for Run {
+    fn cmp(&self, other: &Self) -> Ordering {
+        other.0.last().map(|entry| &entry.key).cmp(&self.0.last().map(|entry| &entry.key))
     }
-    Outcome::Dump(out)
+}
+
+impl PartialOrd for Run {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Run {
+    fn eq(&self, other: &Self) -> bool {
+        self.cmp(other).is_eq()
+    }
+}
+
+impl Eq for Run {}
+
+impl Pieces for Scan {
+    fn next(&mut self, out: &mut String) -> bool {
+        let table = &self.table;
+        out.push_str(&std::mem::take(&mut self.title));
+        if let Some(mut entries) = table.entries_of(self.part) {
+            self.part += 1;
+            entries.retain(|entry| self.filters.iter().all(|filter| filter.admits(table, entry)));
+            if self.act == Act::Show {
+                entries.sort_unstable_by(|one, other| other.key.cmp(&one.key));
+                self.sorted.push(Run(entries));
+            } else {
+                for entry in &entries {
+                    table.clear(entry);
+                }
+            }
+            return true;
+        }
+        while out.len() < PIECE {
+            let Some(mut run) = self.sorted.pop() else { return false };
+            if let Some(entry) = run.0.pop() {
+                line(table, &entry, out);
+                self.sorted.push(run);
+            }
+        }
+        true
+    }
 }
 
 fn filters(call: &Call<'_>, table: &Table) -> Result<Vec<Filter>, String> {

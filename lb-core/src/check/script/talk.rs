@@ -38,6 +38,7 @@ impl Talk {
     pub(super) async fn send(&mut self, text: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
         let mut request = Request::default();
         let invalid = || Fail::Io(io::ErrorKind::InvalidInput.into());
+        let text = &as_http11(text);
         let max_headers = text.len();
         let Parsed::Complete(head) =
             parse_request(text, max_headers, &mut request, &mut Connection::default())
@@ -120,6 +121,13 @@ impl Talk {
         })
         .await
     }
+}
+
+/// Replaces the version in the request line, which HTTP/2 does not send, by one that the parser accepts.
+fn as_http11(request: &[u8]) -> Vec<u8> {
+    let (line, rest) = request.split_at(memchr::memchr(b'\r', request).unwrap_or(request.len()));
+    let version = memchr::memrchr(b' ', line).unwrap_or(line.len());
+    [&line[..version], b" HTTP/1.1", rest].concat()
 }
 
 /// A connection carries HTTP/2: a line says so, or the server has chosen it for TLS.

@@ -3,35 +3,39 @@
 use super::Run;
 use crate::http::compress::Compressor;
 use crate::http::message::{Framing, Method, Version};
-use crate::proxy::{Algorithm, Backend, Compression, ProxyCounters, compress, hide_encodings};
+use crate::proxy::{Algorithm, Compression, ProxyCounters, compress, hide_encodings};
 use bytes::Bytes;
 
 /// The level that takes the least time, as HAProxy's default.
 const LEVEL: u32 = 1;
 
-/// The section whose lines count: the backend's, if there are any.
-fn said<'s>(backend: &'s Backend, run: &'s Run<'_>) -> Option<&'s Compression> {
-    let own = backend.compression.as_ref().filter(|said| said.is_active());
-    own.or(run.exchange.frontend.compression.as_ref())
-}
-
 impl Run<'_> {
-    /// Finds out how the client wants its answer compressed.
-    pub(super) fn choose_compression(&mut self, backend: &Backend) {
+    /// Returns the `compression` settings of the backend, if one is chosen, and of the frontend.
+    fn compression_settings(&self) -> impl Iterator<Item = &Compression> + Clone {
+        let backend = self.exchange.backend.as_ref().and_then(|backend| backend.compression.as_ref());
+        backend.into_iter().chain(&self.exchange.frontend.compression)
+    }
+
+    /// Selects the algorithm for the response from the request's `Accept-Encoding`.
+    pub(super) fn choose_compression(&mut self) {
         let request = &self.exchange.request;
-        let chosen = said(backend, self).and_then(|said| said.choose(&request.headers));
+        let mut settings = self.compression_settings();
+        let offloads = settings.clone().any(|settings| settings.offload);
+        let chosen = settings
+            .find(|settings| settings.is_active())
+            .and_then(|settings| settings.choose(&request.headers));
+        drop(settings);
         self.compression = chosen.filter(|_| request.version != Version::Http10);
-        let offloads = |said: &Option<Compression>| said.as_ref().is_some_and(|said| said.offload);
-        if offloads(&backend.compression) || offloads(&self.exchange.frontend.compression) {
+        if offloads && chosen.is_some() {
             hide_encodings(&mut self.exchange.request.headers);
         }
     }
 
-    /// Makes the response a compressed one, if it may be.
-    pub(super) fn compress(&mut self, backend: &Backend, algorithm: Algorithm) -> Option<Box<Compressor>> {
-        let said = said(backend, self)?.clone();
+    /// Rewrites the response head for compression. Returns `None` if the body stays as it is.
+    pub(super) fn compress(&mut self, algorithm: Algorithm) -> Option<Box<Compressor>> {
+        let settings = self.compression_settings().cloned().reduce(Compression::or)?;
         let framing = self.exchange.response.framing;
-        let adapted = compress(&said, algorithm, self.asked, &mut self.exchange.response);
+        let adapted = compress(&settings, algorithm, self.asked, &mut self.exchange.response);
         adapted.then(|| Box::new(Compressor::new(framing, algorithm, LEVEL)))
     }
 
@@ -59,12 +63,13 @@ impl Run<'_> {
             && let Some(body) = compressor.take_copy()
             && let Some(draft) = caching.draft.take()
         {
-            caching.cache.put(*draft, body.into());
+            // Spare capacity would escape the cache's size limit.
+            caching.cache.put(*draft, body.into_boxed_slice().into());
         }
     }
 
     /// Counts a response that was compressed.
-    pub(super) fn count_compressed(&self, backend: &Backend, compressor: &Compressor) {
+    pub(super) fn count_compressed(&self, compressor: &Compressor) {
         if compressor.passes {
             return;
         }
@@ -78,6 +83,8 @@ impl Run<'_> {
             }
         };
         count(self.exchange.frontend.stats.counters.mine());
-        count(backend.stats.counters.mine());
+        if let Some(backend) = &self.exchange.backend {
+            count(backend.stats.counters.mine());
+        }
     }
 }

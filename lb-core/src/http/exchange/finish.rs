@@ -50,15 +50,16 @@ impl Run<'_> {
         self.exchange.end_traces();
         let now = clock::now();
         let exchange = &self.exchange;
+        let (bytes_in, bytes_out) = self.meter.uncounted(exchange.bytes_in, exchange.bytes_out);
         let traffic = |counters: &ProxyCounters| {
-            counters.bin.add(exchange.bytes_in);
-            counters.bout.add(exchange.bytes_out);
+            counters.bin.add(bytes_in);
+            counters.bout.add(bytes_out);
         };
         let counters = exchange.frontend.stats.counters.mine();
         traffic(counters);
         exchange.session.listener.count(traffic);
         count_status(counters, exchange.status());
-        exchange.count_tracked(&[(Event::BytesIn, exchange.bytes_in), (Event::BytesOut, exchange.bytes_out)]);
+        exchange.count_tracked(&[(Event::BytesIn, bytes_in), (Event::BytesOut, bytes_out)]);
         let spent = exchange.times.spent(now);
         if let Some(backend) = &exchange.backend {
             let counters = backend.stats.counters.mine();

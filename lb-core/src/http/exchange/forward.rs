@@ -47,7 +47,7 @@ impl Run<'_> {
             return self.answer_status(400).await;
         }
         if backend.compression.is_some() || self.exchange.frontend.compression.is_some() {
-            self.choose_compression(&backend);
+            self.choose_compression();
         }
         self.capture_cookie();
         let mut direct = self.direct_server(&backend);
@@ -123,7 +123,7 @@ impl Run<'_> {
             || self.exchange.frontend.options.keep_alive == KeepAlive::ServerClose
             || backend.options.keep_alive != KeepAlive::KeepAlive;
         let request = &self.exchange.request;
-        let header = match (self.server_closes, request.version) {
+        let header = match (self.server_closes && !backend.options.http_pretend_keepalive, request.version) {
             _ if request.headers.upgrades() => ConnectionHeader::None,
             (true, Version::Http10) => ConnectionHeader::None,
             (true, _) => ConnectionHeader::Close,
@@ -249,7 +249,7 @@ impl Run<'_> {
             return None;
         }
         let name = self.name.as_deref();
-        if let Some(private) = &mut self.client.private
+        if let Some(private) = &self.client.private
             && let Some((io, bound)) = private.take(server, name.unwrap_or_default())
         {
             self.bound = bound;

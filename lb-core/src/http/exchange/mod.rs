@@ -22,7 +22,7 @@ use super::h1::{Connection, ConnectionHeader};
 use super::message::{Method, Version};
 use super::work::{Parts, Work};
 use crate::clock;
-use crate::exchange::{Cause, Exchange, Phase as Stage, Session, Times};
+use crate::exchange::{Cause, Exchange, Meter, Phase as Stage, Session, Times};
 use crate::permit::Permit;
 use crate::process;
 use crate::proxy::{Algorithm, Frontend, InBackend, Listener};
@@ -96,6 +96,7 @@ struct Run<'a> {
     in_backend: Option<InBackend>,
     /// Lets operators see and end it, from its whole head on.
     entry: Option<Entry>,
+    meter: Meter,
 }
 
 /// What the persistence cookie of a request said, kept for the response.
@@ -125,7 +126,7 @@ pub(super) async fn serve_stream(client: &mut Client, work: &mut Work) {
 
 async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
     let Some(mut session) = client.session.take() else { return After::Close };
-    let Some(frontend) = Listener::current(&mut session.listener) else { return After::Close };
+    let Some(frontend) = Listener::serving(&mut session.listener) else { return After::Close };
     session.requests += 1;
     let now = clock::now();
     let mut times = Times::begin(now, session.accepted_at);
@@ -248,6 +249,7 @@ impl<'a> Run<'a> {
             persistence: None,
             in_backend: None,
             entry: None,
+            meter: Meter::default(),
         }
     }
 }
@@ -328,7 +330,7 @@ impl Run<'_> {
         self.close |= self.connection.close
             || self.frontend().options.keep_alive == KeepAlive::Close
             || self.is_leaving()
-            || self.exchange.session.listener.is_retired();
+            || self.exchange.session.listener.is_closing();
     }
 
     /// What the answer's head says about the client's connection, by the versions of both.

@@ -169,7 +169,7 @@ impl Run<'_> {
         // Chunks in HTTP/1.0 are nothing to build on.
         self.close |= connection.doubtful && self.exchange.response.version == Version::Http10;
         let compressor = match self.compression.take() {
-            Some(algorithm) => self.compress(backend, algorithm),
+            Some(algorithm) => self.compress(algorithm),
             None => None,
         };
         let compressor =
@@ -199,7 +199,7 @@ impl Run<'_> {
         let ended = self.pump_both(backend, &mut upstream, upload, &mut download, compressor.as_mut()).await;
         if let Some((mut compressor, _)) = compressor {
             self.keep_copy(&mut compressor);
-            self.count_compressed(backend, &compressor);
+            self.count_compressed(&compressor);
         }
         self.exchange.bytes_out += self.exchange.response.weight + download.weight;
         let whole = ended.is_ok() && download.is_done();
@@ -242,7 +242,7 @@ impl Run<'_> {
         let (client, work) = (&mut *self.client, &mut *self.work);
         let (mut upload_over, mut download_over) = (upload.is_done(), false);
         let (abort, client_ended, exchange) = (abandons(backend), &mut self.client_ended, &mut self.exchange);
-        let bufsize = client.plan.bufsize;
+        let (bufsize, meter) = (client.plan.bufsize, &mut self.meter);
         poll_fn(|cx| {
             work.ready(bufsize);
             if !download_over {
@@ -294,6 +294,7 @@ impl Run<'_> {
                 return Poll::Ready(Err(if killed { Ended::Killed } else { Ended::TimedOut(waiting) }));
             }
             work.rest(bufsize);
+            meter.update(exchange, exchange.bytes_in, exchange.bytes_out + download.weight);
             exchange.beat(cx, download.moved_at.max(upload.moved_at));
             Poll::Pending
         })
@@ -316,7 +317,8 @@ impl Run<'_> {
         if server.is_single_use() || self.exchange.server_marking.is_set() {
             return;
         }
-        // One that tells the server who the client is mostly suits this client alone. Streams cannot keep it.
+        // One that tells the server who the client is mostly suits this client alone. Concurrent streams
+        // would exceed the limit of private connections, so they find it in the pool by its name.
         let is_clients = server.presents_client()
             && backend.http_reuse != HttpReuse::Always
             && self.client.link.stream().is_none();

@@ -2,6 +2,7 @@
 
 use super::buffering::Buffered;
 use super::{After, Run};
+use crate::cache::Hit;
 use crate::clock;
 use crate::exchange::{Cause, Phase};
 use crate::otel::Event as Traced;
@@ -115,6 +116,11 @@ impl Run<'_> {
             && let Some(after) = self.restrict_names(rules.unusual_names).await
         {
             return Some(after);
+        }
+        if let Some(caching) = &mut self.exchange.caching
+            && let Some(object) = caching.hit.take()
+        {
+            return Some(self.serve(&Choice::Own(Arc::new(Hit(object)))).await);
         }
         if let Some(page) = page.filter(|page| page.is_asked(&self.exchange.request)) {
             return Some(self.show_page(page).await);

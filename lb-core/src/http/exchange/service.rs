@@ -9,9 +9,47 @@ use crate::http::message::{Framing, Method, Version};
 use crate::http::{HeaderId, HeaderKey};
 use crate::otel::Event as Traced;
 use crate::rule::Verdict;
-use crate::service::{self, Answer, Choice, Pieces};
+use crate::service::{self, Answer, Choice, PIECE, Pieces};
+use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// Largest part of a stored body that is copied for one client at a time.
+const MAX_SLICE: usize = 128 * 1024;
+
+/// Body of a service's response.
+enum Source {
+    Whole(Bytes),
+    Pieces(Box<dyn Pieces>),
+}
+
+impl Source {
+    /// Returns the next part, and whether it is the last.
+    fn next(&mut self) -> (Bytes, bool) {
+        match self {
+            Self::Whole(rest) => (rest.split_to(rest.len().min(MAX_SLICE)), rest.is_empty()),
+            Self::Pieces(pieces) => {
+                let mut piece = String::with_capacity(2 * PIECE);
+                let more = pieces.next(&mut piece);
+                (piece.into(), !more)
+            }
+        }
+    }
+}
+
+fn write_piece(piece: &[u8], chunked: bool, is_last: bool, out: &mut Vec<u8>) {
+    if !chunked {
+        return out.extend_from_slice(piece);
+    }
+    if !piece.is_empty() {
+        chunk_header(piece.len(), out);
+        out.extend_from_slice(piece);
+        out.extend_from_slice(b"\r\n");
+    }
+    if is_last {
+        out.extend_from_slice(b"0\r\n\r\n");
+    }
+}
 
 impl Run<'_> {
     /// Lets a service answer the request.
@@ -32,6 +70,7 @@ impl Run<'_> {
             None => self.exchange.frontend.stats.counters.mine().intercepted.inc(),
         }
         self.settle_keep_alive();
+        self.choose_compression();
         let body = whole.then_some(&*self.exchange.request_body);
         let answer = Arc::clone(&service).answer(&self.exchange, body);
         if let Answer::Message(head) | Answer::Pieces(head, _) = &answer {
@@ -46,8 +85,11 @@ impl Run<'_> {
             }
         }
         match answer {
-            Answer::Message(message) => self.send_written(&message).await,
-            Answer::Pieces(_, pieces) => self.send_pieces(pieces).await,
+            Answer::Message(message) if self.compression.is_none() && message.body.len() <= MAX_SLICE => {
+                self.send_written(&message).await
+            }
+            Answer::Message(message) => Box::pin(self.stream_response(Source::Whole(message.body))).await,
+            Answer::Pieces(_, pieces) => Box::pin(self.stream_response(Source::Pieces(pieces))).await,
             Answer::Later(message) => {
                 let message = message.await;
                 self.send_message(&message).await
@@ -73,23 +115,42 @@ impl Run<'_> {
         None
     }
 
-    /// Sends a head, and its body as it is made: in chunks, or to the end of the connection for a client that knows none.
-    async fn send_pieces(&mut self, mut pieces: Box<dyn Pieces>) -> After {
+    /// Sends the response of a service piece by piece, compressed if the client accepts that.
+    async fn stream_response(&mut self, mut source: Source) -> After {
         self.begin_message();
-        let head_only = self.asked == Method::Head;
-        let chunked = self.exchange.request.version == Version::Http11;
-        let response = &mut self.exchange.response;
-        response.headers.remove_of(HeaderId::ContentLength);
-        response.framing = if chunked { Framing::Chunked } else { Framing::UntilClose };
-        if chunked && !head_only {
-            response.headers.append_key(&HeaderKey::new(b"transfer-encoding"), b"chunked");
+        if let Source::Pieces(..) = source {
+            let has_chunks = self.exchange.request.version > Version::Http10;
+            let response = &mut self.exchange.response;
+            response.headers.remove_of(HeaderId::ContentLength);
+            response.framing = if has_chunks { Framing::Chunked } else { Framing::UntilClose };
+            if has_chunks && self.asked != Method::Head {
+                response.headers.append_key(&HeaderKey::new(b"transfer-encoding"), b"chunked");
+            }
+            self.close |= !has_chunks;
         }
-        self.close |= !chunked;
-        let body = self.write_response_head();
+        let mut compressor = self.compression.take().and_then(|algorithm| self.compress(algorithm));
+        let framing = self.write_response_head();
+        let chunked = framing == Framing::Chunked && self.client.link.stream().is_none();
         self.exchange.bytes_out += self.exchange.response.counted_size();
-        let mut piece = String::new();
-        let mut more = body != Framing::None;
+        let mut more = framing != Framing::None;
         loop {
+            if more {
+                let (piece, is_last) = source.next();
+                more = !is_last;
+                let piece = match &mut compressor {
+                    Some(compressor) => compressor.compress(&piece, is_last).map(Bytes::from),
+                    None => Ok(piece),
+                };
+                let Ok(piece) = piece else {
+                    // Ending the body normally would make the truncated response look complete.
+                    self.terminate(Cause::Internal, Phase::Data);
+                    self.close = true;
+                    self.finish();
+                    return After::Close;
+                };
+                self.exchange.bytes_out += piece.len() as u64;
+                write_piece(&piece, chunked, is_last, &mut self.work.out);
+            }
             if self.send_out().await.is_err() {
                 self.terminate(Cause::Client, Phase::Data);
                 self.close = true;
@@ -98,23 +159,13 @@ impl Run<'_> {
             if !more {
                 break;
             }
-            piece.clear();
-            more = pieces.next(&mut piece);
-            self.exchange.bytes_out += piece.len() as u64;
-            let out = &mut self.work.out;
-            out.clear();
-            if chunked {
-                if !piece.is_empty() {
-                    chunk_header(piece.len(), out);
-                    out.extend_from_slice(piece.as_bytes());
-                    out.extend_from_slice(b"\r\n");
-                }
-                if !more {
-                    out.extend_from_slice(b"0\r\n\r\n");
-                }
-            } else {
-                out.extend_from_slice(piece.as_bytes());
-            }
+            self.work.out.clear();
+            self.meter.update(&self.exchange, self.exchange.bytes_in, self.exchange.bytes_out);
+            // A fast reader never blocks the write, so other connections need an explicit turn.
+            tokio::task::yield_now().await;
+        }
+        if let Some(compressor) = &compressor {
+            self.count_compressed(compressor);
         }
         self.end_message().await
     }

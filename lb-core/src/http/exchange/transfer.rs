@@ -178,7 +178,7 @@ impl Run<'_> {
             let (client, work) = (&mut *self.client, &mut *self.work);
             let ended = &mut self.client_ended;
             let Upstream { io: server, .. } = upstream;
-            let exchange = &mut self.exchange;
+            let (exchange, meter) = (&mut self.exchange, &mut self.meter);
             let bufsize = client.plan.bufsize;
             told = poll_fn(|cx| {
                 work.ready(bufsize);
@@ -240,6 +240,9 @@ impl Run<'_> {
                     }
                 }
                 work.rest(bufsize);
+                if sent_at.is_none() {
+                    meter.update(exchange, exchange.bytes_in + upload.taken, 0);
+                }
                 exchange.beat(cx, sent_at.unwrap_or(upload.moved_at));
                 Poll::Pending
             })

@@ -28,7 +28,7 @@ impl Run<'_> {
         let server_timeout = tunnel.or(self.exchange.server_timeout(backend));
         let (client, work, exchange) = (&mut *self.client, &mut *self.work, &mut self.exchange);
         let (mut up_over, mut down_over) = (false, false);
-        let bufsize = client.plan.bufsize;
+        let (bufsize, meter) = (client.plan.bufsize, &mut self.meter);
         let ended = poll_fn(|cx| {
             work.ready(bufsize);
             if !up_over
@@ -76,6 +76,7 @@ impl Run<'_> {
                 return Poll::Ready(Some(cause));
             }
             work.rest(bufsize);
+            meter.update(exchange, exchange.bytes_in + up.taken, exchange.bytes_out + down.weight);
             exchange.beat(cx, up.moved_at.max(down.moved_at));
             Poll::Pending
         })

@@ -90,6 +90,8 @@ struct Hub {
     lesson: Cell<Lesson>,
     /// The shards that peers have told all of, where each peer knows one.
     learned: RefCell<Vec<i32>>,
+    /// Peers that answered a resync request while they were not up to date themselves.
+    partial: RefCell<Vec<usize>>,
     /// The session with each peer, by a number of its own; 0: none.
     sessions: RefCell<Vec<u64>>,
     /// When this process has called a peer with whom it talks.
@@ -108,6 +110,7 @@ impl Hub {
             logs: RefCell::new(section.tables.iter().map(Log::new).collect()),
             lesson: Cell::new(Lesson::Wanted(Instant::now())),
             learned: RefCell::default(),
+            partial: RefCell::default(),
             sessions: RefCell::new(vec![0; peers]),
             confirmed: RefCell::new(vec![vec![0; section.tables.len()]; peers]),
             next: Cell::new(1),
@@ -157,7 +160,20 @@ impl Hub {
 
     /// A peer may know what this process has missed.
     fn may_teach(&self, peer: usize) -> bool {
-        self.peer(peer).is_some_and(|peer| !self.learned.borrow().contains(&peer.shard))
+        !self.partial.borrow().contains(&peer)
+            && self.peer(peer).is_some_and(|peer| !self.learned.borrow().contains(&peer.shard))
+    }
+
+    fn is_local(&self, peer: usize) -> bool {
+        self.peer(peer).is_some_and(|peer| peer.name == self.section.local)
+    }
+
+    /// Records a partial resync and turns to the next peer, if one is left.
+    fn learned_partly(&self, peer: usize) {
+        self.partial.borrow_mut().push(peer);
+        let more = (0..self.section.peers.len()).any(|other| !self.is_local(other) && self.may_teach(other));
+        self.lesson.set(if more { Lesson::Wanted(Instant::now()) } else { Lesson::Over });
+        self.news.send_replace(());
     }
 
     /// A peer has told all that it knows: of one shard only, where it has one; others are asked for theirs then.

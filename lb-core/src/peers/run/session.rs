@@ -91,6 +91,8 @@ pub(super) struct Session<'h> {
     teaching: Option<Teaching>,
     /// The session is for nothing but that.
     only_teaches: bool,
+    /// A resync was requested in this session.
+    has_asked: bool,
     theirs: HashMap<u64, Theirs>,
     current: Option<u64>,
     strings: Box<[Option<Arc<str>>; STRINGS]>,
@@ -114,6 +116,7 @@ impl<'h> Session<'h> {
             told: hub.confirmed.borrow().get(peer).cloned().unwrap_or_default(),
             teaching: None,
             only_teaches: false,
+            has_asked: false,
             theirs: HashMap::new(),
             current: None,
             strings: Box::new([const { None }; STRINGS]),
@@ -187,13 +190,19 @@ impl<'h> Session<'h> {
 
     /// Asks the peer for what this process has missed, if nobody else is asked.
     fn ask(&mut self) {
+        if self.only_teaches {
+            return;
+        }
         if let Lesson::Wanted(_) = self.hub.lesson.get()
-            && !self.only_teaches
             && self.hub.may_teach(self.peer)
         {
             self.hub.lesson.set(Lesson::From(self.peer));
-            self.control.extend([CONTROL, ASK]);
+        } else if self.has_asked || !self.hub.is_local(self.peer) {
+            // The previous process is asked in any case: it has entries that no other peer received.
+            return;
         }
+        self.has_asked = true;
+        self.control.extend([CONTROL, ASK]);
     }
 
     /// Takes the messages that have come whole.
@@ -231,8 +240,11 @@ impl<'h> Session<'h> {
             (CONTROL, FINISHED | PARTIAL) => {
                 self.control.extend([CONTROL, CONFIRMED]);
                 if self.hub.lesson.get() == Lesson::From(self.peer) {
-                    // One that knows no more itself is no reason to ask on.
-                    self.hub.learned(self.peer);
+                    if kind == FINISHED {
+                        self.hub.learned(self.peer);
+                    } else {
+                        self.hub.learned_partly(self.peer);
+                    }
                 }
             }
             (CONTROL, CONFIRMED) if self.only_teaches => return Err(End::Taught),

@@ -1,11 +1,10 @@
 //! `cache-use` and `cache-store` (manual 6.2.2).
 
 use super::{Build, Error, REQUEST, Row, act, action};
-use crate::cache::{Cache, Caching, Hit, may_store, may_use};
+use crate::cache::{Cache, Caching, may_store, may_use};
 use crate::exchange::Exchange;
 use crate::http::message::Method;
 use crate::rule::{Kind, Verdict};
-use crate::service::Choice;
 use std::sync::Arc;
 
 pub(super) const ROWS: &[Row] = &[
@@ -19,16 +18,22 @@ fn named(build: &Build<'_, '_>) -> Result<Arc<Cache>, Error> {
     found.cloned().ok_or_else(|| Error::Text(format!("unable to find the cache '{name}'")))
 }
 
+/// Selects a cached object as the target. The remaining rules still run and may intercept the request.
 fn look_up(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
+    // The first hit counts, and a request that once bypassed a cache bypasses all of them.
+    if exchange.caching.as_ref().is_some_and(|earlier| earlier.hit.is_some() || earlier.is_private) {
+        return Verdict::Continue;
+    }
     let leave = may_use(exchange);
-    let mut caching = Caching::new(cache, exchange);
+    let Some(mut caching) = Caching::new(cache, exchange) else { return Verdict::Continue };
     caching.is_plain = leave.keep;
-    let found = if leave.answer { cache.find(&caching.key, exchange) } else { None };
+    caching.is_private = !leave.keep && !leave.answer;
     if leave.answer {
-        exchange.count_lookup(found.is_some());
+        caching.hit = cache.find(&caching.key, exchange);
+        exchange.count_lookup(caching.hit.is_some());
     }
     exchange.caching = Some(Box::new(caching));
-    found.map_or(Verdict::Continue, |object| Verdict::Service(Choice::Own(Arc::new(Hit(object)))))
+    Verdict::Continue
 }
 
 fn store(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
@@ -39,13 +44,12 @@ fn store(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
     let Some(mut caching) = exchange.caching.take() else { return Verdict::Continue };
     let is_safe =
         matches!(exchange.request.method, Method::Get | Method::Head | Method::Options | Method::Trace);
-    if Arc::ptr_eq(&caching.cache, cache) {
-        if caching.is_plain {
-            caching.draft = may_store(&caching, exchange).map(Box::new);
-        } else if !is_safe && (200..400).contains(&exchange.response.status) {
-            // The request has changed what is at that address.
-            cache.forget(&caching.key);
-        }
+    if caching.is_plain && caching.draft.is_none() {
+        caching.draft = may_store(cache, &caching, exchange).map(Box::new);
+        caching.cache = Arc::clone(cache);
+    } else if !is_safe && (200..400).contains(&exchange.response.status) {
+        // A successful unsafe request invalidates its target (RFC 9111 4.4).
+        cache.forget(&caching.key);
     }
     exchange.caching = Some(caching);
     Verdict::Continue

@@ -67,7 +67,7 @@ pub(super) const ROWS: &[Row] = &[
         plain(|exchange| client(exchange).map(|_| Sample::Bool(false)))
     }),
     fetch("ssl_fc_has_crt", Type::Bool, Client, |_, _| {
-        plain(|exchange| Some(Sample::Bool(client(exchange)?.peer.is_some())))
+        plain(|exchange| client(exchange).map(|facts| Sample::Bool(facts.peer.is_some() && !facts.resumed)))
     }),
     fetch("ssl_fc_err", Type::Int, Client, |_, _| {
         number(client, |facts| facts.error.as_ref().map_or(0, |error| error.code.cast_signed()))

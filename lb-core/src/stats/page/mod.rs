@@ -127,7 +127,7 @@ impl Page {
         }
         match view.form {
             Form::Html => Answer::Pieces(head, Box::new(html::Html::new(self, view, admin, present))),
-            _ => Answer::Pieces(head, Box::new(export::Export::new(self, view, present))),
+            _ => Answer::Pieces(head, export::export(self, view, present)),
         }
     }
 }

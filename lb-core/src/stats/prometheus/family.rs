@@ -1,4 +1,4 @@
-//! Families as collectors.
+//! Metric families, and reading them in batches.
 
 use super::latency::LATENCIES;
 use super::metric::{self, Form, Metric, Missing};
@@ -10,7 +10,6 @@ use crate::server::{Operational, Server, admin};
 use crate::stats::resolvers::{NUMBERS, Number, nameservers};
 use crate::stats::{FIELDS, Only, Process, Row, Value, Walk, column};
 use crate::table::Table;
-use prometheus::core::{Collector, Desc};
 use prometheus::proto;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -94,7 +93,7 @@ impl Family {
     }
 
     /// What it measures.
-    fn help(self) -> &'static str {
+    pub(super) fn help(self) -> &'static str {
         match self {
             Self::Process(fact) => fact.help(),
             Self::Nameserver(number) => number.doc,
@@ -119,8 +118,7 @@ impl Family {
 
     /// The family with what it is read from.
     pub(super) fn with(self, source: &Arc<Source>) -> Collected {
-        let desc = Desc::new(self.name(), self.help().to_owned(), Vec::new(), Default::default()).ok();
-        Collected { family: self, source: Arc::clone(source), desc }
+        Collected { family: self, source: Arc::clone(source), walk: None }
     }
 }
 
@@ -128,20 +126,20 @@ impl Family {
 pub(super) struct Collected {
     family: Family,
     source: Arc<Source>,
-    /// None never: all names are valid, which a test shows.
-    desc: Option<Desc>,
+    /// Position in the rows; `None` before the first batch and after the last.
+    walk: Option<Walk>,
 }
 
-impl Collector for Collected {
-    fn desc(&self) -> Vec<&Desc> {
-        self.desc.iter().collect()
-    }
+/// Rows visited per batch.
+const BATCH_ROWS: usize = 256;
 
-    fn collect(&self) -> Vec<proto::MetricFamily> {
+impl Collected {
+    /// Returns the next samples, if there are any, and whether another batch follows.
+    pub(super) fn next_batch(&mut self) -> (Option<proto::MetricFamily>, bool) {
         let family = self.family;
         let name = family.name();
         if !self.source.query.wants(family.scope(), &name) {
-            return Vec::new();
+            return (None, false);
         }
         let metrics = match family {
             Family::Process(fact) => fact.metric(&self.source).into_iter().collect(),
@@ -165,25 +163,24 @@ impl Collector for Collected {
             }
         };
         if metrics.is_empty() {
-            return Vec::new();
+            return (None, self.walk.is_some());
         }
         let mut whole = proto::MetricFamily::default();
         whole.set_name(name);
         whole.set_help(family.help().to_owned());
         whole.set_field_type(family.kind());
         whole.set_metric(metrics.into_iter().map(|one| one.finish(family.kind())).collect());
-        vec![whole]
+        (Some(whole), self.walk.is_some())
     }
-}
 
-impl Collected {
-    /// What `read` makes of all rows of a scope, each with the labels that name the row.
-    fn rows(&self, scope: Scope, read: impl Fn(&Row<'_>, &mut Vec<Sample>)) -> Vec<Sample> {
+    /// Applies `read` to the next rows of a scope and adds the labels that identify each row.
+    fn rows(&mut self, scope: Scope, read: impl Fn(&Row<'_>, &mut Vec<Sample>)) -> Vec<Sample> {
         let Source { plan, query, .. } = &*self.source;
         let only = Only { no_maint: query.no_maint, ..Only::default() };
-        let mut walk = Walk::new(plan);
+        let mut walk = self.walk.take().unwrap_or_else(|| Walk::new(plan));
         let mut samples = Vec::new();
-        while let Some(row) = walk.next(plan) {
+        for _ in 0..BATCH_ROWS {
+            let Some(row) = walk.next(plan) else { return samples };
             let (is_of_scope, part, description) = match &row {
                 Row::Frontend(one) => (scope == Scope::Frontend, None, one.description.as_deref()),
                 Row::Backend(one) => (scope == Scope::Backend, None, one.description.as_deref()),
@@ -208,6 +205,7 @@ impl Collected {
                 sample.labels = labels;
             }
         }
+        self.walk = Some(walk);
         samples
     }
 }

@@ -1,7 +1,7 @@
 //! `http-request use-service prometheus-exporter`: statistics in Prometheus' text format, with HAProxy's names.
 //!
-//! Each metric family is a [`Collector`] of the `prometheus` crate, whose encoder writes it. Families are collected one
-//! after the other, so that many servers need no more memory than the largest family.
+//! The `prometheus` crate encodes each family in batches of rows, so neither memory nor the time between
+//! two turns of other connections grows with the number of servers.
 
 mod added;
 mod family;
@@ -15,9 +15,8 @@ use crate::admin;
 use crate::exchange::Exchange;
 use crate::rule::{Message, error_reply};
 use crate::service::{Answer, PIECE, Pieces, Service};
-use family::{Family, Source};
+use family::{Collected, Family, Source};
 use prometheus::TextEncoder;
-use prometheus::core::Collector;
 use prometheus::proto::MetricFamily;
 use query::Query;
 use std::sync::Arc;
@@ -51,7 +50,10 @@ impl Service for Exporter {
         });
         let metrics = self.admin.extension.metrics.as_ref().map(|metrics| metrics()).unwrap_or_default();
         let added = added::families(metrics, &source.query);
-        Answer::Pieces(head, Box::new(Scrape { source, families: family::all(), added }))
+        Answer::Pieces(
+            head,
+            Box::new(Scrape { source, families: family::all(), current: None, has_header: false, added }),
+        )
     }
 }
 
@@ -59,20 +61,54 @@ impl Service for Exporter {
 struct Scrape<I> {
     source: Arc<Source>,
     families: I,
+    current: Option<Collected>,
+    /// The `# HELP` and `# TYPE` lines of the current family have been sent.
+    has_header: bool,
     /// What comes last.
     added: Vec<MetricFamily>,
 }
 
 impl<I: Iterator<Item = Family> + Send> Pieces for Scrape<I> {
     fn next(&mut self, out: &mut String) -> bool {
-        while out.len() < PIECE {
-            let Some(family) = self.families.next() else {
-                let _ = TextEncoder::new().encode_utf8(&self.added, out);
+        for _ in 0..MAX_BATCHES {
+            if !self.write_batch(out) {
                 return false;
-            };
-            let collected = family.with(&self.source).collect();
-            // The encoder refuses what has no name or no metric, which is not collected.
-            let _ = TextEncoder::new().encode_utf8(&collected, out);
+            }
+            if out.len() >= PIECE {
+                break;
+            }
+        }
+        true
+    }
+}
+
+/// Batches per piece, which bounds the time of a piece that stays short.
+const MAX_BATCHES: usize = 16;
+
+impl<I: Iterator<Item = Family>> Scrape<I> {
+    /// Appends the next batch. Returns false after the last.
+    fn write_batch(&mut self, out: &mut String) -> bool {
+        let start = out.len();
+        let Some(current) = &mut self.current else {
+            self.current = self.families.next().map(|family| family.with(&self.source));
+            self.has_header = false;
+            if self.current.is_none() {
+                let _ = TextEncoder::new().encode_utf8(&self.added, out);
+            }
+            return self.current.is_some();
+        };
+        let (batch, more) = current.next_batch();
+        if let Some(batch) = batch {
+            // The encoder fails only for a family without a name or without metrics.
+            let _ = TextEncoder::new().encode_utf8(&[batch], out);
+            if std::mem::replace(&mut self.has_header, true) {
+                let lines = out[start..].split_inclusive('\n');
+                let header: usize = lines.take_while(|line| line.starts_with('#')).map(str::len).sum();
+                out.drain(start..start + header);
+            }
+        }
+        if !more {
+            self.current = None;
         }
         true
     }

@@ -91,9 +91,14 @@ fn sources_exist() {
             assert!(FIELDS.iter().any(|field| field.name == name), "{name}");
         }
     }
-    let source = Arc::new(Source { plan: plan(), process: process(), query: Query::default() });
     for family in family::all() {
-        assert_eq!(family.with(&source).desc().len(), 1, "{}", family.name());
+        let valid = prometheus::core::Desc::new(
+            family.name(),
+            family.help().to_owned(),
+            Vec::new(),
+            Default::default(),
+        );
+        assert!(valid.is_ok(), "{}", family.name());
     }
 }
 

@@ -3,12 +3,11 @@
 //! An edit is tried first and made then, by the same steps: what it would say is known before anything has changed.
 
 use super::super::ocsp;
-use super::super::pair::{Draft, Pair, Part};
+use super::super::pair::{self, Draft, Pair, Part};
 use super::{Drafts, Files, Known, Store, lock};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use openssl::ocsp::OcspResponse;
-use openssl::x509::X509;
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
@@ -192,7 +191,7 @@ impl Store {
         }
         let invalid = || failed("Invalid payload");
         if kind == Kind::Authorities {
-            let read = X509::stack_from_pem(text.as_bytes()).ok().filter(|read| !read.is_empty());
+            let read = pair::certificates(text.as_bytes()).ok().filter(|read| !read.is_empty());
             let read = read.ok_or_else(invalid)?;
             let before = match &drafts.authorities {
                 _ if !adds => Vec::new(),
@@ -323,7 +322,7 @@ impl Store {
                 Ok(()) => {
                     found = true;
                     if really {
-                        pair.ocsp.store(Some(Arc::new(response.to_vec())));
+                        pair.set_ocsp(response.to_vec());
                     }
                 }
                 Err(reason) if reason.contains("does not match") => {}

@@ -20,13 +20,12 @@ use super::context::parameters;
 use super::endpoint::Endpoint;
 use super::list::List;
 use super::made::Cache;
-use super::pair::{Draft, Pair};
+use super::pair::{Draft, Pair, unix_time};
 use super::settings::Defaults;
 use super::tickets::{Keys, Lines};
 use super::updates::Updates;
 use haproxy_cfg_parser::model::{Config, Place};
 use haproxy_cfg_parser::{Severity, World};
-use openssl::asn1::{Asn1Time, Asn1TimeRef};
 use openssl::dh::Dh;
 use openssl::pkey::Params;
 use openssl::x509::{X509, X509Crl};
@@ -137,7 +136,7 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 impl Store {
     /// Reads what the global and `crt-store` sections name. What is wrong comes with its place.
     pub(crate) fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
-        let defaults = Defaults::of(&config.global);
+        let defaults = Defaults::of(config);
         let made = Arc::new(Cache::new(defaults.made));
         let mut store = Self { defaults, made, ..Self::default() };
         let mut wrong = Vec::new();
@@ -206,12 +205,7 @@ impl Store {
     pub(crate) fn validity(&self, name: &str) -> Option<(i64, i64)> {
         let files = self.files();
         let certificate = &files.certificates.get(name)?.pair()?.certificate;
-        let begin = Asn1Time::from_unix(0).ok()?;
-        let seconds = |time: &Asn1TimeRef| {
-            let passed = begin.diff(time).ok()?;
-            Some(i64::from(passed.days) * 86_400 + i64::from(passed.secs))
-        };
-        Some((seconds(certificate.not_before())?, seconds(certificate.not_after())?))
+        Some((unix_time(certificate.not_before())?, unix_time(certificate.not_after())?))
     }
 
     /// Keeps a certificate that another store has had from an authority, if it is good for longer than the file's.

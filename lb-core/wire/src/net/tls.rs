@@ -77,6 +77,11 @@ impl Tls {
             Poll::Ready(Ok(())) => library::poll_handshake(Pin::new(&mut self.stream), cx),
             done => done,
         };
+        if done.is_ready() {
+            // Callbacks may leave entries in the thread's error queue, which would fail the next read or
+            // write of any connection (SSL_get_error(3)).
+            drop(ErrorStack::get());
+        }
         *self.silent.get_mut() = !matches!(done, Poll::Ready(Ok(())));
         done
     }

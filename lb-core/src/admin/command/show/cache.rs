@@ -1,24 +1,23 @@
 //! `show cache`.
 
 use super::super::{Call, Command, Outcome};
-use std::fmt::Write;
+use crate::cache::Cache;
+use crate::service::pieces_of;
 use std::sync::Arc;
 
 pub(in super::super) const CACHE: Command =
-    Command::user(&["show", "cache"], "show cache", "show cache status", |call| Outcome::Dump(show(call)));
+    Command::user(&["show", "cache"], "show cache", "show cache status", show);
 
-fn show(call: &Call<'_>) -> String {
-    let mut out = String::new();
-    for cache in &call.plan.caches {
-        let at = Arc::as_ptr(cache).addr();
+fn show(call: &Call<'_>) -> Outcome {
+    let entries = call.plan.caches.clone().into_iter().flat_map(|cache| {
+        let at = Arc::as_ptr(&cache).addr();
         let (objects, free) = cache.content();
-        let _ = writeln!(out, "{at:#x}: {} (shctx:{at:#x}, available blocks:{free})", cache.spec.name);
-        for object in objects {
+        let title = format!("{at:#x}: {} (shctx:{at:#x}, available blocks:{free})\n", cache.spec.name);
+        std::iter::once(title).chain(objects.into_iter().map(|object| {
             let (at, size) = (Arc::as_ptr(&object).addr(), object.length());
-            let (blocks, users) = (object.size() / 1024, Arc::strong_count(&object) - 3);
-            let left = object.left();
-            let _ = writeln!(out, "{at:#x} size:{size} ({blocks} blocks), refcount:{users}, expire:{left}");
-        }
-    }
-    out
+            let (blocks, users, left) = (object.size() / 1024, Cache::readers(&object), object.left());
+            format!("{at:#x} size:{size} ({blocks} blocks), refcount:{users}, expire:{left}\n")
+        }))
+    });
+    Outcome::Pieces(pieces_of(entries, |line, out| out.push_str(&line)))
 }

@@ -4,41 +4,116 @@
 
 use super::names::Names;
 use super::{Call, Command, Level, Outcome};
-use crate::compile::Plan;
 use crate::log::date::stamp;
 use crate::proxy::Frontend;
 use crate::roll::{self, Row};
+use crate::service::pieces_of;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 pub(in super::super) const SESS: Command = Command {
     words: &["show", "sess"],
-    usage: "show sess [<id>|all]",
+    usage: "show sess [<id>|all] [older <age>] [backend <b>] [server <b/s>] [frontend <f>]",
     doc: "report the list of current sessions or dump this exact session",
     level: Level::Operator,
     run: sess,
 };
 
+/// The sessions that `show sess` selects. All conditions must hold.
+#[derive(Default)]
+struct Filter {
+    id: Option<u64>,
+    /// Print every detail instead of one line per session.
+    detailed: bool,
+    /// Minimum age in milliseconds.
+    older: u64,
+    frontend: Option<String>,
+    backend: Option<String>,
+    server: Option<String>,
+}
+
+impl Filter {
+    fn parse(call: &Call<'_>) -> Result<Self, String> {
+        let mut filter = Self::default();
+        let mut words = call.args.iter().map(String::as_str);
+        while let Some(word) = words.next() {
+            let mut argument = |what: &str| words.next().ok_or_else(|| format!("Expects {what}."));
+            match word {
+                "all" => filter.detailed = true,
+                "older" => {
+                    let age = argument("a minimum age (in seconds by default)")?;
+                    filter.older = milliseconds(age).ok_or("Invalid age.")?;
+                    filter.detailed = true;
+                }
+                "frontend" => {
+                    let name = argument("a frontend name")?;
+                    call.plan.frontends.iter().find(|known| known.name == name).ok_or("No such frontend.")?;
+                    filter.frontend = Some(name.to_owned());
+                }
+                "backend" => {
+                    let name = argument("a backend name")?;
+                    call.plan.backends.find(name).ok_or("No such backend.")?;
+                    filter.backend = Some(name.to_owned());
+                }
+                "server" => {
+                    let names = argument("a server name")?.split_once('/');
+                    let (backend, server) = names.ok_or("Require 'backend/server'.")?;
+                    call.plan
+                        .backends
+                        .find(backend)
+                        .ok_or("No such backend.")?
+                        .servers
+                        .find(server)
+                        .ok_or("No such server.")?;
+                    (filter.backend, filter.server) = (Some(backend.to_owned()), Some(server.to_owned()));
+                }
+                word => {
+                    filter.id = Some(id(word).ok_or("Unsupported option, try 'help' for more info.")?);
+                    filter.detailed = true;
+                }
+            }
+        }
+        Ok(filter)
+    }
+
+    fn admits(&self, row: &Row, names: &Names) -> bool {
+        let is = |wanted: &Option<String>, name: Option<&String>| wanted.is_none() || wanted.as_ref() == name;
+        row.age() >= self.older
+            && is(&self.frontend, names.frontend.as_ref().map(|frontend| &frontend.name))
+            && is(&self.backend, names.backend.as_ref().map(|backend| &backend.name))
+            && is(&self.server, names.server.as_ref().map(|server| &server.name))
+    }
+}
+
+/// Parses a time whose default unit is seconds.
+fn milliseconds(text: &str) -> Option<u64> {
+    let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
+    let units = [("ms", 1), ("", 1000), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    number.parse::<u64>().ok()?.checked_mul(units.iter().find(|(name, _)| *name == unit)?.1)
+}
+
 fn sess(call: &Call<'_>) -> Outcome {
-    let word = call.arg(0).to_owned();
-    let wanted = id(&word);
+    let filter = match Filter::parse(call) {
+        Ok(filter) => filter,
+        Err(text) => return Outcome::Error(text),
+    };
     let asked = call.context.errands.ask(roll::rows);
     let plans = (call.context.plans)();
-    Outcome::Later(Box::pin(async move {
+    Outcome::PiecesLater(Box::pin(async move {
         let mut rows: Vec<Row> = asked.await.into_iter().flatten().flatten().collect();
-        rows.sort_by_key(|row| (row.began, row.id));
-        let mut out = String::new();
-        match (wanted, word.as_str()) {
-            (Some(id), _) => match rows.iter().find(|row| row.id == id) {
-                Some(row) => describe(row, &plans, &mut out),
-                None => return Err("Session not found.".into()),
-            },
-            (None, "all") => rows.iter().for_each(|row| describe(row, &plans, &mut out)),
-            (None, _) => rows.iter().for_each(|row| list(row, &plans, &mut out)),
+        rows.retain(|row| filter.id.is_none_or(|id| row.id == id));
+        if rows.is_empty() && filter.id.is_some() {
+            return Err("Session not found.".into());
         }
-        out.push('\n');
-        Ok(out)
+        rows.sort_by_key(|row| (row.began, row.id));
+        Ok(pieces_of(rows.into_iter().map(Some).chain([None]), move |row, out| {
+            let Some(row) = row else { return out.push('\n') };
+            let names = Names::of(&row, &plans);
+            if filter.admits(&row, &names) {
+                if filter.detailed { describe(&row, &names, out) } else { list(&row, &names, out) }
+            }
+        }))
     }))
 }
 
@@ -48,15 +123,14 @@ pub(in super::super) fn id(word: &str) -> Option<u64> {
 }
 
 /// A line.
-fn list(row: &Row, plans: &[Arc<Plan>], out: &mut String) {
-    let names = Names::of(row, plans);
+fn list(row: &Row, names: &Names, out: &mut String) {
     let (proto, src) = origin(row, row.src);
     // Writing to a string cannot fail.
     let _ = writeln!(
         out,
         "{:#x}: proto={proto} src={src} fe={} be={} srv={} st={} thr={} req={} age={} rc={}",
         row.id,
-        frontend(&names),
+        frontend(names),
         names.backend.as_ref().map_or("<NONE>", |backend| &backend.name),
         names.server.as_ref().map_or("<none>", |server| &server.name),
         row.stage.name(),
@@ -68,8 +142,7 @@ fn list(row: &Row, plans: &[Arc<Plan>], out: &mut String) {
 }
 
 /// All that is known of one.
-fn describe(row: &Row, plans: &[Arc<Plan>], out: &mut String) {
-    let names = Names::of(row, plans);
+fn describe(row: &Row, names: &Names, out: &mut String) {
     let (proto, src) = origin(row, row.src);
     let (_, dst) = origin(row, row.dst);
     let mode = |frontend: &Arc<Frontend>| frontend.mode.name();
@@ -84,7 +157,7 @@ fn describe(row: &Row, plans: &[Arc<Plan>], out: &mut String) {
         row.request,
         human(row.age() / 1000),
         row.thread + 1,
-        frontend(&names),
+        frontend(names),
         names.frontend.as_ref().map_or(0, |frontend| frontend.id),
         names.frontend.as_ref().map_or("tcp", mode),
         row.listener,

@@ -1,7 +1,7 @@
 //! `show stat`.
 
 use super::{Call, Command, Level, Outcome};
-use crate::stats::{Only, Style, print_resolvers, print_stat};
+use crate::stats::{Only, Style, print_resolvers, stream_stat};
 
 pub(in super::super) const STAT: Command = Command {
     words: &["show", "stat"],
@@ -45,5 +45,5 @@ fn stat(call: &Call<'_>) -> Result<Outcome, String> {
     if resolvers {
         return Ok(Outcome::Dump(print_resolvers(call.plan, style)));
     }
-    Ok(Outcome::Dump(print_stat(call.plan, only, style)))
+    Ok(Outcome::Pieces(stream_stat(call.context.stage.plan(), style, move |row| only.wants(row))))
 }

@@ -353,7 +353,7 @@ impl HeadScan {
             (Coding::None, None) => default_framing(status, method),
             _ => Framing::Chunked,
         };
-        let doubtful = both || (old && framing == Framing::Chunked);
+        let doubtful = both || (old && self.coding != Coding::None);
         let close = close || doubtful || framing == Framing::UntilClose;
         Ok((framing, Connection { close, doubtful, ..Connection::default() }))
     }

@@ -4,6 +4,7 @@ use super::answer::{Follows, Scan};
 use super::ask::{self, Tunnel};
 use super::connection::Connection;
 use super::frame::{Code, PREFACE, WINDOW, WINDOW_UPDATE, numbers};
+use super::send::WIDER;
 use super::settings::Limits;
 use super::stream::State;
 use crate::http::h1;
@@ -18,9 +19,6 @@ const HEADS: usize = 16;
 const SPARE: usize = 4;
 /// The last number that a stream may have.
 const LAST: u32 = 0x7fff_ffff;
-/// Bytes of all streams together that may come before they are read, once data have come: one that is read slowly must not
-/// hold up the others.
-const ROOM: u32 = 1 << 20;
 
 /// Why there is no answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -248,9 +246,12 @@ impl Connection {
     /// Has the connection's own window hold back nobody whom a stream's does not.
     pub(super) fn share_room(&mut self) {
         if !std::mem::replace(&mut self.is_roomy, true) {
-            numbers(WINDOW_UPDATE, 0, &[ROOM - WINDOW], &mut self.out);
+            // The streams' own windows bound the memory, even if all their readers stall.
+            let streams = u64::from(self.limits.streams) * u64::from(self.limits.window.max(WINDOW));
+            let more = (streams + u64::from(WIDER)).min(u64::from(LAST - WINDOW)) as u32;
+            numbers(WINDOW_UPDATE, 0, &[more], &mut self.out);
             self.last_data = None;
-            self.credit += i64::from(ROOM - WINDOW);
+            self.credit += i64::from(more);
             self.stir();
         }
     }

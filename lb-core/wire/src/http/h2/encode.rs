@@ -125,7 +125,8 @@ pub(super) fn response(response: &Response, frame: Frame, out: &mut Vec<u8>) {
             _ => field(name, value, out),
         }
     }
-    if !length.is_empty() && !said {
+    // END_STREAM marks an empty body; gRPC's trailers-only responses must not gain a length.
+    if !length.is_empty() && !said && frame != Frame::Length(0) {
         field(b"content-length", length, out);
     }
 }

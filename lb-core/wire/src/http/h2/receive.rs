@@ -3,7 +3,8 @@
 use super::connection::{Connection, Opened, Received};
 use super::frame::{
     ACK, CONTINUATION, Code, DATA, END_HEADERS, END_STREAM, Frame, GOAWAY, HEADER, HEADERS, MOST, PAYLOAD,
-    PING, PREFACE, PRIORITIZED, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW_UPDATE, unpadded,
+    PING, PREFACE, PRIORITIZED, PRIORITY, PUSH_PROMISE, RST_STREAM, SETTINGS, WINDOW, WINDOW_UPDATE,
+    unpadded,
 };
 use super::request::{Read, Scan, trailer};
 use super::stream::State;
@@ -342,6 +343,10 @@ impl Connection {
         }
         let slot = self.streams.insert(state);
         self.ids.push((id, slot));
+        if !ends && self.credit < i64::from(WINDOW) && self.streams.len() > 1 {
+            // A stalled upload may hold the whole initial window.
+            self.share_room();
+        }
         Ok(Some((slot, connection)))
     }
 }

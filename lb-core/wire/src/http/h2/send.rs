@@ -12,8 +12,8 @@ use crate::http::message::Response;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
-/// Bytes by which the windows of all streams together may be wider than they began: half of what the connection's own allows.
-const WIDER: u32 = 512 << 10;
+/// Bytes by which the windows of all streams together may be wider than they began.
+pub(super) const WIDER: u32 = 512 << 10;
 
 impl Connection {
     /// Sends the head of a response.
@@ -32,6 +32,11 @@ impl Connection {
     pub(super) fn write_block(&mut self, stream: u32, ends: bool, write: impl FnOnce(&mut Vec<u8>)) {
         let (start, ends) = (self.out.len(), if ends { END_STREAM } else { 0 });
         self.out.extend_from_slice(&[0; HEADER]);
+        if self.allowed.shrinks_table {
+            // The encoder never uses the dynamic table, so size 0 suits every limit (RFC 7541 4.2).
+            self.allowed.shrinks_table = false;
+            self.out.push(0x20);
+        }
         write(&mut self.out);
         self.last_data = None;
         let from = start + HEADER;

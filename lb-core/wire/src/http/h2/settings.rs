@@ -66,11 +66,13 @@ pub(super) struct Allowed {
     pub(super) streams: u32,
     /// Requests for other protocols (RFC 8441).
     pub(super) protocols: bool,
+    /// The peer has reduced its HPACK table; the next header block must start with a size update.
+    pub(super) shrinks_table: bool,
 }
 
 impl Default for Allowed {
     fn default() -> Self {
-        Self { window: WINDOW.into(), streams: u32::MAX, protocols: false }
+        Self { window: WINDOW.into(), streams: u32::MAX, protocols: false, shrinks_table: false }
     }
 }
 
@@ -82,6 +84,7 @@ impl Allowed {
             let [a, b, c, d, e, f] = *setting else { return Err(Code::FrameSize) };
             let value = u32::from_be_bytes([c, d, e, f]);
             match u16::from_be_bytes([a, b]) {
+                HEADER_TABLE_SIZE if value < 4096 => self.shrinks_table = true,
                 ENABLE_PUSH if value > 1 => return Err(Code::Protocol),
                 INITIAL_WINDOW_SIZE if i64::from(value) > MOST => return Err(Code::FlowControl),
                 INITIAL_WINDOW_SIZE => self.window = value.into(),

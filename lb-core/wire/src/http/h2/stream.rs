@@ -85,6 +85,10 @@ impl State {
         if let Some(expected) = &mut self.expected {
             *expected = expected.checked_sub(data.len() as u64).ok_or(Code::Protocol)?;
         }
+        if self.read > self.unread() {
+            // A reader that never catches up would otherwise keep the whole body in memory.
+            self.input.drain(..std::mem::take(&mut self.read));
+        }
         self.input.extend_from_slice(data);
         if ends && !self.end(Vec::new()) {
             return Err(Code::Protocol);

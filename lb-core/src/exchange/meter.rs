@@ -1,0 +1,48 @@
+//! Byte counters of transfers that are still running.
+
+use super::Exchange;
+use crate::proxy::ProxyCounters;
+use crate::table::Event;
+
+/// Bytes of an exchange that statistics and stick tables already include.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Meter {
+    bytes_in: u64,
+    bytes_out: u64,
+}
+
+impl Meter {
+    /// Bytes that a transfer may run ahead of the counters without `option contstats`.
+    pub(crate) const MAX_LAG: u64 = 16 * 1024;
+
+    /// Updates the counters if they lag too far behind these totals.
+    #[inline]
+    pub(crate) fn update(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
+        if bytes_in + bytes_out > self.bytes_in + self.bytes_out + exchange.frontend.max_counter_lag {
+            self.flush(exchange, bytes_in, bytes_out);
+        }
+    }
+
+    /// Returns the part of these totals that the counters do not include yet.
+    #[inline]
+    pub(crate) fn uncounted(&self, bytes_in: u64, bytes_out: u64) -> (u64, u64) {
+        (bytes_in.saturating_sub(self.bytes_in), bytes_out.saturating_sub(self.bytes_out))
+    }
+
+    /// Adds what is uncounted to the statistics and to the tracked stick-table entries.
+    #[inline(never)]
+    pub(crate) fn flush(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
+        let (bytes_in, bytes_out) = self.uncounted(bytes_in, bytes_out);
+        self.bytes_in += bytes_in;
+        self.bytes_out += bytes_out;
+        let count = |counters: &ProxyCounters| {
+            counters.bin.add(bytes_in);
+            counters.bout.add(bytes_out);
+        };
+        count(exchange.frontend.stats.counters.mine());
+        exchange.session.listener.count(count);
+        exchange.backend.iter().for_each(|backend| count(backend.stats.counters.mine()));
+        exchange.server.iter().for_each(|server| count(server.counters.mine()));
+        exchange.count_tracked(&[(Event::BytesIn, bytes_in), (Event::BytesOut, bytes_out)]);
+    }
+}

@@ -1,0 +1,59 @@
+//! Detects reloads that change which connections a listener admits.
+//!
+//! TLS verification and `tcp-request connection|session` rules run once per connection. A connection
+//! may move on to a new configuration only if these checks are unchanged.
+
+use crate::compile::{BindSpec, Plan};
+use crate::plan::{fingerprint, said};
+use haproxy_cfg_parser::model::Proxy;
+use std::collections::HashMap;
+use std::sync::Arc;
+
+/// The admission checks of one plan.
+pub(super) struct Admission<'a> {
+    /// Fingerprint per frontend that has connection or session rules.
+    rules: HashMap<&'a str, u64>,
+}
+
+impl<'a> Admission<'a> {
+    pub(super) fn of(plan: &'a Plan) -> Self {
+        let has_rules = |proxy: &&Proxy| {
+            !proxy.tcp_request_connection.is_empty() || !proxy.tcp_request_session.is_empty()
+        };
+        let proxies = plan.config.proxies.iter().filter(|proxy| proxy.kind.is_frontend()).filter(has_rules);
+        Self { rules: proxies.map(|proxy| (proxy.name.as_str(), rules(plan, proxy))).collect() }
+    }
+
+    /// Returns true if connections that `old` admitted under this plan need no new check for `new` under `next`.
+    pub(super) fn carries_over(&self, old: &BindSpec, next: &Self, new: &BindSpec) -> bool {
+        let prelude = |spec: &BindSpec| (spec.listener.accept_proxy, spec.listener.accept_netscaler);
+        let same_tls = match (&old.listener.tls, &new.listener.tls) {
+            (Some(old), Some(new)) => old.admits_like(new),
+            (old, new) => old.is_none() && new.is_none(),
+        };
+        same_tls && prelude(old) == prelude(new) && self.rules.get(&*old.proxy) == next.rules.get(&*new.proxy)
+    }
+}
+
+/// Fingerprints a frontend's connection and session rules together with all that they refer to.
+///
+/// References are found by name in the rules' text. A false match only closes connections needlessly.
+fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
+    let mut text = said(&(&proxy.tcp_request_connection, &proxy.tcp_request_session));
+    let mentions = |text: &str, name: &str| text.contains(&name.escape_debug().to_string());
+    let acls: Vec<_> = proxy.acls.iter().filter(|acl| text.contains(&format!("{:?}", acl.name))).collect();
+    text += &said(&acls);
+    let files = plan.references.iter().map(|list| list.origin());
+    let mut files: Vec<_> =
+        files.filter_map(|(file, _, content)| mentions(&text, file?).then_some((file, content))).collect();
+    files.sort_unstable();
+    // Connections track entries of one table object, which a changed `stick-table` line replaces.
+    let tables = plan
+        .tables
+        .all()
+        .iter()
+        .filter(|table| table.spec.name == proxy.name || mentions(&text, &table.spec.name));
+    let tables: Vec<usize> = tables.map(|table| Arc::as_ptr(table).addr()).collect();
+    let variables = text.contains("proc.").then_some(&plan.config.global.set_vars);
+    fingerprint(&(text.as_str(), files, tables, variables))
+}
