@@ -289,7 +289,7 @@ pub(crate) fn reason(error: &io::Error) -> String {
 }
 
 /// Options of `enabled()` that a program on Linux has, unless the command line switches them off.
-const STARTED_WITH: [&str; 5] = ["EPOLL", "POLL", "SPLICE", "GETADDRINFO", "REUSEPORT"];
+const STARTED_WITH: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "GETADDRINFO", "REUSEPORT"];
 
 /// The real surroundings, with this build's features and the command line's switches.
 pub(crate) struct Surroundings {

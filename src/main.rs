@@ -49,6 +49,14 @@ fn main() -> ExitCode {
 
 /// What has to do with a cluster and with no file of configuration.
 fn cluster_command(words: &[String]) -> u8 {
+    if words.iter().any(|word| matches!(word.as_str(), "--help" | "-h")) || words == ["help"] {
+        show(if words.first().is_some_and(|verb| verb == "push") {
+            cluster::push::USAGE
+        } else {
+            cluster::keygen::USAGE
+        });
+        return 0;
+    }
     if let [verb, words @ ..] = words
         && verb == "push"
     {

@@ -13,7 +13,7 @@ pub(crate) const BRANCH: &str = "3.5";
 pub(crate) const VERSION: &str = concat!("3.5.0-lb-", env!("CARGO_PKG_VERSION"));
 
 /// When this version was released.
-pub(crate) const DATE: &str = "2026/11/23";
+pub(crate) const DATE: &str = "2026/12/25";
 
 /// A build feature of HAProxy (`feature()`, manual 2.4), and whether lb does what it stands for.
 struct Feature {
@@ -33,6 +33,7 @@ const fn no(name: &'static str) -> Feature {
 const FEATURES: &[Feature] = &[
     no("51DEGREES"),
     yes("ACCEPT4"),
+    yes("ACME"),
     no("BACKTRACE"),
     yes("CLUSTER"),
     yes("CPU_AFFINITY"),
@@ -62,13 +63,13 @@ const FEATURES: &[Feature] = &[
     yes("PROMEX"),
     no("QUIC"),
     no("RT"),
-    no("SLZ"),
+    yes("SLZ"),
     yes("SYSTEMD"),
     yes("TFO"),
     yes("THREAD"),
     yes("TPROXY"),
     no("WURFL"),
-    no("ZLIB"),
+    yes("ZLIB"),
 ];
 
 /// The names that `feature()` answers true for.
@@ -111,10 +112,13 @@ fn build() -> String {
         "Build options :\n  TARGET  = {target}\n  CPU     = {arch}\n  CC      = rustc\n  OPTIONS = {options}\n\n\
          Feature list : {list}\n\n\
          Built with multi-threading support (MAX_THREADS={threads}, default={default}).\n\
-         Built with OpenSSL version : {tls}\n\n\
+         Built with OpenSSL version : {tls}\n\
+         Compression algorithms supported : identity(\"identity\"), deflate(\"deflate\"), \
+         raw-deflate(\"deflate\"), gzip(\"gzip\")\n\n\
          Available polling systems :\n      epoll : pref=300,  test result OK\n\
          Total: 1 (1 usable), will use epoll.\n\n\
-         Available services : prometheus-exporter\nAvailable filters : none\n\n",
+         Available services : prometheus-exporter\n\n\
+         Available filters :\n\t[CACHE] cache\n\t[COMP] compression\n\t[OTEL] opentelemetry\n\n",
         arch = std::env::consts::ARCH,
         tls = lb_core::tls::library(),
         options = options.join(" "),

@@ -38,8 +38,8 @@ const CRATES: &[(&str, &[&str])] = &[
             "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
              check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run renewal",
             // The language, whose parts are recursive.
-            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme web",
-            "permit sys",
+            "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme http_client",
+            "permit privileged sys",
         ],
     ),
 ];

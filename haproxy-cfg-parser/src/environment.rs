@@ -15,6 +15,16 @@ impl Environment {
         self.0.get(name).map(String::as_str)
     }
 
+    /// Returns an upper bound on the bytes that expanding the variables in `line` adds.
+    pub(crate) fn expansion(&self, line: &str) -> usize {
+        let length = |rest: &str| {
+            let name =
+                rest.trim_start_matches('{').split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next();
+            name.and_then(|name| self.get(name)).map_or(0, str::len)
+        };
+        line.split('$').skip(1).map(length).sum()
+    }
+
     pub(crate) fn set(&mut self, name: &str, value: &str) {
         self.0.insert(name.into(), value.into());
     }

@@ -6,6 +6,9 @@ use std::io;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::path::Path;
 
+/// Limit on the size of any file that a configuration names, in bytes.
+const MAX_READ: u64 = 1 << 30;
+
 /// Everything that a configuration can ask of its surroundings.
 ///
 /// The binary implements it for real; tests implement it with fixed answers.
@@ -87,7 +90,18 @@ impl World for SystemWorld {
     }
 
     fn read(&self, path: &Path) -> io::Result<Vec<u8>> {
-        std::fs::read(path)
+        let file = std::fs::File::open(path)?;
+        let size = file.metadata()?.len();
+        let mut content = Vec::new();
+        if size <= MAX_READ {
+            content.reserve(usize::try_from(size).unwrap_or(0));
+            // A device or a pipe reports no size and may never end.
+            io::Read::read_to_end(&mut io::Read::take(file, MAX_READ + 1), &mut content)?;
+        }
+        if size.max(content.len() as u64) > MAX_READ {
+            return Err(io::ErrorKind::FileTooLarge.into());
+        }
+        Ok(content)
     }
 
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>> {

@@ -17,6 +17,7 @@ pub mod exchange;
 pub mod extension;
 pub mod forwarded;
 pub mod http;
+mod http_client;
 pub mod listen;
 pub mod log;
 mod mail;
@@ -24,6 +25,8 @@ pub mod otel;
 pub mod peers;
 mod permit;
 mod plan;
+#[doc(hidden)]
+pub mod privileged;
 pub mod proxy;
 mod pulse;
 mod renewal;
@@ -39,6 +42,5 @@ pub mod tcp;
 #[cfg(test)]
 mod testing;
 pub mod tls;
-mod web;
 
 pub use lb_wire::{clock, net, process, proxy_protocol, rdp, roll, thread, tls_hello};

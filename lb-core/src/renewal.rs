@@ -1,10 +1,10 @@
 //! OCSP responses that are asked for anew before they are old (manual 3.12.1 "ocsp-update").
 
+use crate::http_client::Request;
 use crate::log::{Logger, of_process};
 use crate::plan::Plan;
 use crate::process;
 use crate::tls::{Store, Update};
-use crate::web::ask;
 use haproxy_cfg_parser::Severity;
 use std::rc::Rc;
 use std::sync::{Arc, Weak};
@@ -18,6 +18,8 @@ pub(crate) type Maker = Rc<dyn Fn(Vec<u8>) -> Result<(), String>>;
 const NOTICE: u8 = 5;
 /// The longest pause between two looks at what is due.
 const PAUSE: i64 = 60;
+/// Limit on the size of a response, in bytes.
+const MAX_RESPONSE: usize = 1 << 20;
 
 /// The task of a plan's store.
 #[derive(Default)]
@@ -49,7 +51,7 @@ impl Drop for Task {
 async fn keep(store: Weak<Store>, logger: Option<Logger>, make: Maker) {
     while let Some(store) = store.upgrade() {
         for due in store.updates.due() {
-            let done = update(&due, &make).await;
+            let done = update(&store, &due, &make).await;
             let (code, text) = match &done {
                 Ok(()) => (1, "Update successful"),
                 Err((code, _)) => (*code, crate::tls::OUTCOMES[usize::from(*code)]),
@@ -73,8 +75,8 @@ async fn keep(store: Weak<Store>, logger: Option<Logger>, make: Maker) {
 }
 
 /// Asks for a response and puts it in place; else the number of what has failed, and why.
-async fn update(due: &Update, make: &Maker) -> Result<(), (u8, String)> {
-    let answer = ask(("POST", &due.url), Some(("application/ocsp-request", &due.request)), None).await;
+async fn update(store: &Store, due: &Update, make: &Maker) -> Result<(), (u8, String)> {
+    let answer = Request::post(&due.url, "application/ocsp-request", &due.request).send(MAX_RESPONSE).await;
     let answer = answer.map_err(|why| (2, why))?;
     if answer.status != 200 {
         return Err((2, format!("status {}", answer.status)));
@@ -82,5 +84,6 @@ async fn update(due: &Update, make: &Maker) -> Result<(), (u8, String)> {
     if answer.header("content-type").is_none_or(|kind| !kind.starts_with("application/ocsp-response")) {
         return Err((3, String::new()));
     }
+    store.verify_ocsp(&due.name, &answer.body).map_err(|why| (4, why.to_owned()))?;
     make(answer.body).map_err(|why| (4, why))
 }

@@ -135,7 +135,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     switch("dS", Some("accepted, no effect: nothing is spliced"), |o, _| o.disabled.push("SPLICE")),
     switch("dG", None, |o, _| o.disabled.push("GETADDRINFO")),
     switch("dI", Some("accepted, no effect: processes may be started"), harmless),
-    switch("dF", None, harmless),
+    switch("dF", None, |o, _| o.disabled.push("FAST-FORWARD")),
     switch("dZ", None, harmless),
     Flag {
         name: "dr",
@@ -245,5 +245,8 @@ pub(crate) fn usage(program: &str) -> String {
             text.push_str(&format!("  {left:<26} {doc}\n"));
         }
     }
+    text.push_str(&format!(
+        "   or: {program} cluster keygen|import|push ...   (see {program} cluster --help)\n"
+    ));
     text
 }

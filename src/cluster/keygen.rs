@@ -6,7 +6,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
-const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
+pub(crate) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
     Writes to DIR:\n    ca.pem    the authority that all nodes trust (ca-file)\n    \
     ca.key    its key, which no node needs: keep it elsewhere\n    \
     NODE.pem  a node's certificate and key (crt)\n\n\

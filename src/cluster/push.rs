@@ -10,7 +10,7 @@ use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-pub(super) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>] [--min-up <percent>] [--watch <seconds>] [--force] FILE\n\n\
+pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>] [--min-up <percent>] [--watch <seconds>] [--force] FILE\n\n\
     Has all nodes check FILE, put it in place of the file that they were started with, and load it. They go back to what\n\
     ran before where one of them cannot, or where fewer than <percent> (50) of a backend's servers are up within\n\
     <seconds> (60).\n    \

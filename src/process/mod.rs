@@ -44,6 +44,7 @@ use lb_cluster::vip::{Grip, Hands};
 use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Hooks};
 use lb_core::listen::{self, Offered, Sockets};
+use lb_core::privileged::{self, Broker};
 use lb_core::process::{self, Facts};
 use lb_core::{admin, check, clock, log, stats};
 use limits::Limits;
@@ -251,11 +252,13 @@ impl Start {
         messages: &Arc<Messages>,
     ) -> Result<u8, String> {
         let (ours, theirs) = Channel::pair().map_err(|error| cannot("make a socket pair", &error))?;
+        let (mut broker, to_broker) = Broker::pair().map_err(|error| cannot("make a socket pair", &error))?;
         let monitor = Pid::this();
-        let reloader = self.reloader(options, messages);
+        let mut reloader = self.reloader(options, messages);
         match sys::fork().map_err(|error| cannot("fork", &error))? {
             ForkResult::Child => {
-                drop(ours);
+                drop((ours, broker));
+                privileged::connect(to_broker);
                 (self.pidfile, self.master) = (None, None);
                 // Only the way to who has the privileges stays here.
                 let ends = std::mem::take(&mut self.attendants).ends();
@@ -273,7 +276,11 @@ impl Start {
                     .map_err(|error| cannot("serve", &error))
             }
             ForkResult::Parent { child } => {
-                drop(theirs);
+                drop((theirs, to_broker));
+                broker
+                    .extend(&lb_core::compile::grants(&self.plan))
+                    .map_err(|error| cannot("start a thread", &error))?;
+                reloader.broker = Some(broker);
                 let Self { mut pidfile, master, sockets, plan, attendants, clerk, .. } = self;
                 // The node's end is closed here.
                 let clerk = clerk.map(|(_, clerk)| clerk);
@@ -317,6 +324,7 @@ impl Start {
             threads: self.plan.threads,
             cluster: self.config.cluster.clone(),
             identity: self.membership.as_ref().map(Membership::identity),
+            broker: None,
         }
     }
 

@@ -1,9 +1,13 @@
-//! What systemd is told with `-Ws` (sd_notify(3)). Errors are dropped: the service runs all the same.
+//! Service status notifications for systemd (`-Ws`, sd_notify(3)).
 
-use sd_notify::NotifyState;
+use nix::time::{ClockId, clock_gettime};
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
 use std::process;
+use std::time::Duration;
 
-/// Tells systemd, if it wants to know.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Notify {
     /// `-Ws`.
@@ -11,31 +15,40 @@ pub(crate) struct Notify {
 }
 
 impl Notify {
-    /// The worker accepts connections.
+    /// Reports that the worker accepts connections.
     pub(crate) fn ready(self) {
-        self.tell(&[NotifyState::Ready, NotifyState::MainPid(process::id()), NotifyState::Status("Ready.")]);
+        self.notify(&format!("READY=1\nMAINPID={}\nSTATUS=Ready.\n", process::id()));
     }
 
-    /// The configuration is read again.
     pub(crate) fn reloading(self) {
-        if let Ok(now) = NotifyState::monotonic_usec_now() {
-            self.tell(&[NotifyState::Reloading, NotifyState::Status("Reloading Configuration."), now]);
+        if let Ok(now) = clock_gettime(ClockId::CLOCK_MONOTONIC) {
+            let now = Duration::from(now).as_micros();
+            self.notify(&format!("RELOADING=1\nSTATUS=Reloading Configuration.\nMONOTONIC_USEC={now}\n"));
         }
     }
 
-    /// A reload was refused; the running configuration stays.
+    /// Reports that a reload was refused and the previous configuration still runs.
     pub(crate) fn reload_failed(self) {
-        self.tell(&[NotifyState::Ready, NotifyState::Status("Reload failed!")]);
+        self.notify("READY=1\nSTATUS=Reload failed!\n");
     }
 
-    /// The end has begun.
     pub(crate) fn stopping(self) {
-        self.tell(&[NotifyState::Stopping]);
+        self.notify("STOPPING=1\n");
     }
 
-    fn tell(self, states: &[NotifyState<'_>]) {
+    fn notify(self, message: &str) {
         if self.enabled {
-            let _ = sd_notify::notify(false, states);
+            // The service keeps running whether or not the message arrives.
+            let _ = send(message);
         }
     }
+}
+
+fn send(message: &str) -> io::Result<()> {
+    let Some(name) = std::env::var_os("NOTIFY_SOCKET") else { return Ok(()) };
+    let address = match name.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(&name)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(message.as_bytes(), &address).map(drop)
 }

@@ -18,6 +18,7 @@ use lb_cluster::transport::Identity;
 use lb_core::compile::Plan;
 use lb_core::engine::{Engine, Yielding};
 use lb_core::listen::{self, Sockets};
+use lb_core::privileged::Broker;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
@@ -33,6 +34,8 @@ pub(crate) struct Reloader {
     pub(crate) cluster: Option<Cluster>,
     /// What it proves itself by.
     pub(crate) identity: Option<Identity>,
+    /// In the monitor: performs file operations for the worker.
+    pub(crate) broker: Option<Broker>,
 }
 
 /// How long the monitor waits for the worker's answer.
@@ -133,6 +136,8 @@ impl Reloader {
             Ok::<_, Refused>((loaded, recorder.finish().into_file().map_err(failed)?))
         })?;
         let sockets = self.bind(known, &loaded.plan)?;
+        let grants = lb_core::compile::grants(&loaded.plan);
+        self.broker.as_mut().map_or(Ok(()), |broker| broker.extend(&grants)).map_err(failed)?;
         channel.send_reload(bundle, sockets.into_fds(), hard).map_err(failed)?;
         let deadline = Instant::now().checked_add(PATIENCE);
         if wait(&[Some(channel.as_fd())], deadline).map_err(failed)? != [true] {
@@ -141,6 +146,9 @@ impl Reloader {
         match channel.receive() {
             Ok(Some(Word::Reloaded)) => {
                 *known = listen::addresses(&loaded.plan);
+                if let Some(broker) = &self.broker {
+                    broker.restrict(grants);
+                }
                 let before = std::mem::replace(&mut self.config, Arc::clone(&loaded.config));
                 // Dropping a large plan takes its time as well.
                 aside(move || drop((before, loaded)));

@@ -29,8 +29,9 @@ const SITE: &[(&str, On, u16)] = &[
     ("APP2", Node(1), 8092),
     ("DB1", Node(1), 8433),
 ];
-/// Those of three balancers: the other two's pages, and where they listen for one another.
+/// Those of three balancers: the statistics page that follows the leader, the other two's own pages, and where they listen for one another.
 const CLUSTER: &[(&str, On, u16)] = &[
+    ("STATS", Balancer, 8404),
     ("ADMIN2", Node(2), 8404),
     ("ADMIN3", Node(3), 8404),
     ("LINK1", Node(1), 7001),

@@ -14,6 +14,8 @@ use std::time::Duration;
 const SOCKET: &str = "control.sock";
 /// How long either side waits for the other.
 const LIMIT: Duration = Duration::from_secs(2);
+/// Prefix of the response to a request that failed.
+const FAILED: &str = "failed: ";
 /// The longest request, in bytes.
 const REQUEST_LIMIT: u64 = 100;
 
@@ -48,8 +50,9 @@ impl Control {
                 continue;
             }
             let answer = act(&request, tiers);
-            let _ = stream.write_all(answer.as_bytes()); // who asked may have gone
-            events.push(answer);
+            let reply = answer.clone().unwrap_or_else(|why| format!("{FAILED}{why}"));
+            let _ = stream.write_all(reply.as_bytes()); // the client may have gone
+            events.extend(answer);
         }
         events
     }
@@ -61,19 +64,19 @@ impl Drop for Control {
     }
 }
 
-fn act(request: &str, tiers: &mut [Tier]) -> String {
+fn act(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
     let (word, name) = request.trim().split_once(' ').unwrap_or_default();
     let signal = match word {
         "kill" => Signal::SIGKILL,
         "stop" => Signal::SIGTERM,
-        _ => return format!("what does \"{request}\" mean?"),
+        _ => return Err(format!("unknown request \"{request}\"")),
     };
     let names = || tiers.iter().map(|tier| tier.name).collect::<Vec<_>>().join(", ");
     match tiers.iter().find(|tier| tier.name == name) {
-        None => format!("there is no tier \"{name}\", but {}", names()),
+        None => Err(format!("there is no tier \"{name}\", but {}", names())),
         Some(tier) => match tier.signal(signal) {
-            Ok(()) => format!("{signal} to {name}"),
-            Err(error) => format!("{name} {error}"),
+            Ok(()) => Ok(format!("{signal} to {name}")),
+            Err(error) => Err(format!("{name} {error}")),
         },
     }
 }
@@ -91,5 +94,8 @@ pub fn ask(folder: &Path, word: &str, name: &str) -> Result<String, Box<dyn Erro
     stream.shutdown(Shutdown::Write)?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    Ok(answer)
+    match answer.strip_prefix(FAILED) {
+        Some(why) => Err(why.into()),
+        None => Ok(answer),
+    }
 }

@@ -118,7 +118,7 @@ fn serve(
     let address =
         |name: &str| addresses.iter().find(|(known, _)| *known == name).map(|(_, address)| *address);
     let (Some(site), Some(https), Some(admin), Some(database)) =
-        (address("SITE"), address("HTTPS"), address("ADMIN"), address("DB"))
+        (address("SITE"), address("HTTPS"), address("STATS").or(address("ADMIN")), address("DB"))
     else {
         return Err("the table of addresses has no SITE, HTTPS, ADMIN or DB".into());
     };

@@ -320,7 +320,8 @@ impl Node {
         if rows.is_empty() {
             let password =
                 std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
-            self.ask(&format!("CREATE ROLE app LOGIN PASSWORD '{}'", password.replace('\'', "''"))).await?;
+            let sql = format!("CREATE ROLE app LOGIN PASSWORD '{}'", password.replace('\'', "''"));
+            timeout(START_LIMIT, self.client().await?.simple_query(&sql)).await??;
         }
         let rows = self
             .client()
@@ -328,7 +329,9 @@ impl Node {
             .query_typed("SELECT 1 FROM pg_database WHERE datname = 'notes'", &[])
             .await?;
         if rows.is_empty() {
-            self.ask("CREATE DATABASE notes OWNER app").await?;
+            // Copying the template database waits for the disk.
+            timeout(START_LIMIT, self.client().await?.simple_query("CREATE DATABASE notes OWNER app"))
+                .await??;
         }
         Ok(())
     }

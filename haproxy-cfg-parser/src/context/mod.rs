@@ -20,7 +20,6 @@ use crate::{Source, World, lex, value};
 use references::Reference;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
-use std::path::Path;
 use std::time::Duration;
 
 /// Which kinds of sections start from a `defaults` section.
@@ -35,14 +34,16 @@ pub(crate) struct Cx<'w> {
     pub(crate) world: &'w dyn World,
     pub(crate) env: Environment,
     pub(crate) config: Config,
+    /// Number of servers that `server-template` lines have declared so far.
+    pub(crate) templated: u32,
+    /// Bytes that environment variables have added to lines so far.
+    pub(crate) expanded: usize,
     /// The line being read.
     pub(crate) place: Place,
     /// A section that is not `global` has begun: some keywords come too late.
     pub(crate) after_global: bool,
     /// The kind of the section being read, e.g. `frontend`.
     pub(crate) section: &'static str,
-    /// Folder that relative file names start from (`default-path`); empty for the current one.
-    pub(crate) folder: String,
     /// A Lua file was named: `lua.*` may stand for what it registers.
     pub(crate) lua: bool,
     /// Kinds and names of sections other than proxies and userlists.
@@ -108,8 +109,9 @@ impl<'w> Cx<'w> {
             config: Config::default(),
             place: Place { file: "".into(), line: 0 },
             after_global: false,
+            templated: 0,
+            expanded: 0,
             section: "",
-            folder: String::new(),
             lua: false,
             named: HashSet::new(),
             proxies: HashMap::new(),
@@ -330,9 +332,6 @@ impl<'w> Cx<'w> {
 
     /// Reads a file that the configuration names.
     pub(crate) fn read(&self, path: &str) -> std::io::Result<Vec<u8>> {
-        if self.folder.is_empty() || path.starts_with('/') {
-            return self.world.read(Path::new(path));
-        }
-        self.world.read(&Path::new(&self.folder).join(path))
+        self.world.read(&self.config.global.default_directory(&self.place.file).join(path))
     }
 }

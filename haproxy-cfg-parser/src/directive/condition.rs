@@ -194,6 +194,7 @@ fn call(name: &str, args: &[&str], closed: bool, asked: &Asked<'_>) -> Result<bo
     // The offset of a slice of the text, for errors.
     let at = asked.text.find(name).unwrap_or(0);
     let wanted = match name {
+        "fips_mode" => 0,
         "streq" | "strneq" | "strstr" => 2,
         "defined"
         | "feature"

@@ -94,6 +94,46 @@ pub struct Global {
     pub tls: Vec<(String, Vec<String>)>,
     /// Where the first `global` section starts.
     pub place: Option<Place>,
+    /// `httpclient.*`.
+    #[doc(hidden)]
+    pub http_client: HttpClient,
+    /// The words of `dns-accept-family`.
+    #[doc(hidden)]
+    pub dns_families: Vec<String>,
+    /// The mode and the path of `default-path`.
+    #[doc(hidden)]
+    pub default_path: (String, String),
+    /// The options of `unix-bind`, as pairs of name and value.
+    #[doc(hidden)]
+    pub unix_bind: Vec<(String, String)>,
+}
+
+impl Global {
+    /// Returns the directory in which relative file names of the configuration file `file` start.
+    #[doc(hidden)]
+    pub fn default_directory(&self, file: &str) -> std::path::PathBuf {
+        let directory =
+            std::path::Path::new(file).parent().map(std::path::Path::to_owned).unwrap_or_default();
+        match self.default_path.0.as_str() {
+            "config" => directory,
+            "parent" => directory.join(".."),
+            "origin" => self.default_path.1.clone().into(),
+            _ => std::path::PathBuf::new(),
+        }
+    }
+}
+
+/// The `httpclient.*` settings.
+#[doc(hidden)]
+#[derive(Clone, Debug, Default)]
+pub struct HttpClient {
+    pub resolvers_disabled: bool,
+    pub resolvers_id: Option<String>,
+    pub prefers_ipv6: bool,
+    pub retries: Option<u32>,
+    pub ca_file: Option<String>,
+    pub skips_verification: bool,
+    pub connect_timeout: Option<Duration>,
 }
 
 /// `master-worker`.

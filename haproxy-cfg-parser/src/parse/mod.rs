@@ -9,6 +9,11 @@ use crate::{Config, Diagnostic, Severity, Source, World, raw};
 use std::borrow::Cow;
 use std::sync::Arc;
 
+/// Limit on the size of one configuration file, and on all text that environment variables add.
+const MAX_FILE_SIZE: usize = 64 << 20;
+/// Limit on the text that environment variables add to one line.
+const MAX_LINE_EXPANSION: usize = 1 << 20;
+
 /// Reads sources in order into one configuration, with everything that is wrong with them.
 ///
 /// The configuration may be used only if no diagnostic is an [`Severity::Alert`]. Errors do not stop the
@@ -54,6 +59,13 @@ fn read(cx: &mut Cx<'_>, sources: &[Source]) {
 }
 
 fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
+    if source.bytes.len() > MAX_FILE_SIZE {
+        cx.place = Place { file: Arc::clone(&source.name), line: 1 };
+        let (here, limit) = (cx.here(), MAX_FILE_SIZE >> 20);
+        return cx.alert(format!(
+            "{here}: the file is larger than {limit} MiB; move long lists to map or ACL files."
+        ));
+    }
     let document = Document::new(&source.bytes);
     let mut blocks = Blocks::default();
     for (index, line) in document.lines.iter().enumerate() {
@@ -67,6 +79,13 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
             cx.alert(format!("{here}: Stray NUL character at position {}.", at + 1));
             continue;
         }
+        let expansion = cx.env.expansion(&text);
+        if expansion > MAX_LINE_EXPANSION || cx.expanded + expansion > MAX_FILE_SIZE {
+            let (here, line, total) = (cx.here(), MAX_LINE_EXPANSION >> 20, MAX_FILE_SIZE >> 20);
+            cx.alert(format!("{here}: environment variables expand to more than {line} MiB in this line or {total} MiB in total."));
+            continue;
+        }
+        cx.expanded += expansion;
         let words = match lex::words(&text, &cx.env) {
             Ok(Words { mut words, empty }) => {
                 if let Some(at) = empty {

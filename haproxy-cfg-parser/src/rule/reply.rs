@@ -22,6 +22,7 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
     let mut args = Vec::new();
     let mut typed = None;
     let mut payload = None;
+    let mut is_empty_file = false;
     let mut headers = false;
     let keyed = |name, arg| ActionArg::Keyed(name, Some(Box::new(arg)));
     while !r.at_end() {
@@ -76,6 +77,8 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
                 } else {
                     ActionArg::File(path.into(), bytes)
                 };
+                is_empty_file =
+                    matches!(&arg, ActionArg::File(_, bytes) if key == "file" && bytes.is_empty());
                 args.push(keyed(key, arg));
             }
             "string" => {
@@ -101,7 +104,9 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
     }
     let body = matches!(payload, Some("file" | "lf-file" | "string" | "lf-string"));
     match (typed, body) {
-        (None, true) => Err("a content type must be defined when non-empty payload is configured".into()),
+        (None, true) if !is_empty_file => {
+            Err("a content type must be defined when non-empty payload is configured".into())
+        }
         (Some(text), false) => {
             let why = match payload {
                 Some(_) => "when used with an erorrfile",

@@ -15,6 +15,7 @@ mod line;
 mod listing;
 mod log;
 mod machine;
+mod membership;
 mod network;
 mod node;
 mod prepared;

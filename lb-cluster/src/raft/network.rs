@@ -76,6 +76,10 @@ pub(super) enum Request {
     Tally(Tally),
     /// A question about the file of configuration.
     File(Ask),
+    /// `cluster add-node`, forwarded to the leader.
+    AddNode(Member),
+    /// `cluster remove-node`, forwarded to the leader.
+    RemoveNode(NodeId),
 }
 
 /// Their answers.
@@ -104,6 +108,8 @@ pub(super) enum Answer {
     Departed(bool),
     Compared(Letter),
     File(Told),
+    /// The node that a forwarded membership change added or removed.
+    MembershipChanged(NodeId),
 }
 
 /// What a request is, to whom looks at the wire.

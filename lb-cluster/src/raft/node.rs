@@ -6,6 +6,7 @@ use super::departure::Relaying;
 use super::encoding::encode;
 use super::handover::Handover;
 use super::line::Line;
+use super::membership;
 use super::network::{Answer, Census, Network, Request, ask};
 use super::prepared::Basis;
 use super::rota::{self, Rota};
@@ -17,12 +18,11 @@ use crate::state::{Decision, Member, NodeId, Outcome, State, Tenure, Verdicts};
 use crate::store::{Directory, Fact, Write, Writer};
 use crate::transport::{Caller, Counters, Link, Roster, serve_all};
 use futures_util::FutureExt;
+use openraft::RaftMetrics;
 use openraft::alias::WatchReceiverOf;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, RaftError};
 use openraft::metrics::{RaftDataMetrics, RaftServerMetrics};
-use openraft::{ChangeMembers, RaftMetrics};
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -32,9 +32,7 @@ use tokio::net::TcpListener;
 /// The longest decision, in bytes.
 const MAX_DECISION: usize = 64 << 10;
 /// Within which a decision is committed, or its proposer is told that it is not.
-const DECIDE: Duration = Duration::from_secs(2);
-/// Within which a new node has copied the log and votes.
-const CATCH_UP: Duration = Duration::from_secs(60);
+pub(super) const DECIDE: Duration = Duration::from_secs(2);
 
 /// Why a node cannot start, or not do what it was asked.
 #[derive(Debug, thiserror::Error)]
@@ -155,6 +153,7 @@ impl Node {
         let relaying = Relaying::default();
         tasks.spawn(ask_others(raft.metrics(), raft.server_metrics(), caller.clone(), conditions.clone()));
         let service = Service {
+            caller: caller.clone(),
             conditions: conditions.clone(),
             health: settings.health,
             shares: settings.shares,
@@ -374,35 +373,9 @@ impl Node {
     /// # Errors
     /// The node does not answer, is in a cluster already, or there is no majority.
     pub async fn admit(&self, member: Member) -> Result<NodeId, Error> {
-        let mut link = Link::new(self.caller.clone(), member.clone());
-        let census = match ask(&mut link, None, Request::Census, DECIDE).await {
-            Ok(Answer::Census(census)) => census,
-            Ok(_) => {
-                return Err(Error::NotCommitted("an answer to another request".to_owned()));
-            }
-            Err(error) => return Err(Error::NotCommitted(format!("{}: {error}", member.name))),
-        };
-        let seats = self.status().seats;
-        // A node that was half-way in when a leader was lost is taken in again.
-        if !census.empty && seats.iter().all(|seat| seat.node != census.node) {
-            return Err(Error::NotCommitted(format!(
-                "{} is in another cluster, or was removed",
-                member.name
-            )));
-        }
-        let replaced = |seat: &&super::Seat| seat.member.name == member.name && seat.node != census.node;
-        let gone: BTreeSet<_> = seats.iter().filter(replaced).map(|seat| seat.node).collect();
-        let voters =
-            seats.iter().filter(|seat| seat.voter && !gone.contains(&seat.node)).map(|seat| seat.node);
-        let voters = voters.chain([census.node]).collect();
-        let seat = async {
-            self.raft.add_learner(census.node, member, true).await.map_err(refused)?;
-            let change = ChangeMembers::ReplaceAllVoters(voters);
-            self.raft.change_membership(change, false).await.map_err(refused)
-        };
-        match timeout(CATCH_UP, seat).await {
-            Ok(seated) => seated.map(|_| census.node),
-            Err(_) => Err(Error::NotCommitted(format!("it is not done after {} s", CATCH_UP.as_secs()))),
+        match membership::remote_leader(&self.status()) {
+            Some(leader) => membership::forward(&self.caller, leader, Request::AddNode(member)).await,
+            None => membership::admit(&self.raft, &self.caller, member).await,
         }
     }
 
@@ -411,10 +384,11 @@ impl Node {
     /// # Errors
     /// There is no majority.
     pub async fn remove(&self, node: NodeId) -> Result<(), Error> {
-        let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
-        match timeout(DECIDE, self.raft.change_membership(change, false)).await {
-            Ok(removed) => removed.map(drop).map_err(refused),
-            Err(_) => Err(Error::NotCommitted(format!("no majority within {} s", DECIDE.as_secs()))),
+        match membership::remote_leader(&self.status()) {
+            Some(leader) => {
+                membership::forward(&self.caller, leader, Request::RemoveNode(node)).await.map(drop)
+            }
+            None => membership::remove(&self.raft, node).await,
         }
     }
 
@@ -473,8 +447,4 @@ async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> i
 
 fn stopped(error: impl std::fmt::Display) -> Error {
     Error::Stopped(error.to_string())
-}
-
-fn refused(error: impl std::fmt::Display) -> Error {
-    Error::NotCommitted(error.to_string())
 }

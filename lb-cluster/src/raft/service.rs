@@ -7,14 +7,14 @@ use super::encoding::{decode, encode};
 use super::handover::Handover;
 use super::network::{Answer, CHUNK, Census, Envelope, Piece, Request};
 use super::node::fits;
-use super::{Raft, Status, Types};
+use super::{Raft, Status, Types, membership};
 use crate::files::Told;
 use crate::health::Health;
 use crate::runtime::now;
 use crate::shares::Shares;
 use crate::state::{Member, NodeId};
 use crate::store::Writer;
-use crate::transport::Handler;
+use crate::transport::{Caller, Handler};
 use openraft::Snapshot;
 use openraft::async_runtime::WatchReceiver;
 use openraft::raft::VoteRequest;
@@ -36,6 +36,7 @@ pub(crate) struct Service {
     pub(super) shares: Shares,
     pub(super) relaying: Relaying,
     pub(super) raft: Raft,
+    pub(super) caller: Caller,
     pub(super) writer: Writer,
     pub(super) node: NodeId,
     pub(super) listed: Vec<Member>,
@@ -103,6 +104,19 @@ impl Service {
                 Some(files) => files.hear(&peer.name, ask).await,
                 None => Told::Closed,
             })),
+            Request::AddNode(_) | Request::RemoveNode(_) if !self.is_voter(peer) => {
+                Ok(Answer::Vain("only a voter may change the membership".to_owned()))
+            }
+            Request::AddNode(member) => {
+                Ok(membership::response(membership::admit(raft, &self.caller, member).await))
+            }
+            // The leader must release its addresses first.
+            Request::RemoveNode(node) if node == self.node => {
+                Ok(Answer::Vain("that node is the leader".to_owned()))
+            }
+            Request::RemoveNode(node) => {
+                Ok(membership::response(membership::remove(raft, node).await.map(|()| node)))
+            }
             Request::Propose(decision) if !fits(&decision) => Err("The change is too long.".to_owned()),
             Request::Propose(decision) => {
                 raft.client_write(decision).await.map(|done| Answer::Proposed(done.data)).map_err(text)
@@ -112,6 +126,11 @@ impl Service {
 
     async fn named(&self, request: &VoteRequest<Types>) -> bool {
         self.handover.allows(request.vote.leader_id().node_id).await
+    }
+
+    fn is_voter(&self, peer: &Member) -> bool {
+        let status = Status::of(&self.raft.metrics().borrow_watched());
+        status.seats.iter().any(|seat| seat.voter && seat.member.name == peer.name)
     }
 
     /// True when this node takes a peer for the leader.

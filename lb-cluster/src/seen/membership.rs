@@ -1,7 +1,7 @@
 //! `cluster add-node`, `cluster remove-node`: nodes that come and go while the others run.
 
-use super::Observer;
 use super::command::{Later, must_lead};
+use super::{Observer, Report};
 use crate::cluster::{Answer, Order};
 use crate::state::{Member, NodeId};
 use tokio::sync::oneshot;
@@ -17,7 +17,7 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<Later, String>
     let address = address.parse().map_err(|_| {
         format!("'{address}' is no IP address with a port; write it as 192.0.2.1:7000 or [2001:db8::1]:7000.")
     })?;
-    must_lead(&observer.report())?;
+    need_leader(&observer.report())?;
     let member = Member { name: name.to_owned(), address, witness };
     ask(observer, |answer| Order::Admit(member, answer))
 }
@@ -26,14 +26,19 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<Later, String>
 pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<Later, String> {
     let [name] = args else { return Err("Expects the name of a node.".to_owned()) };
     let report = observer.report();
-    must_lead(&report)?;
-    if *name == report.node {
-        return Err("This node leads; 'cluster step-down' first, then ask the next leader.".to_owned());
+    need_leader(&report)?;
+    if report.leader.as_ref() == Some(name) {
+        return Err(format!("{name} leads; 'cluster step-down' first, then remove it."));
     }
     let known = report.nodes.iter().find(|node| node.name == *name);
     let id = known.and_then(|node| u64::from_str_radix(node.id.as_deref()?, 16).ok());
     let id = id.ok_or_else(|| format!("The cluster has no node '{name}'."))?;
     ask(observer, |answer| Order::Remove(NodeId(id), answer))
+}
+
+/// Fails while no leader is known, to which the change could be forwarded.
+fn need_leader(report: &Report) -> Result<(), String> {
+    if report.leader.is_some() { Ok(()) } else { must_lead(report) }
 }
 
 /// Gives the order now, and says later how it went.

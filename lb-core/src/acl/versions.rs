@@ -129,6 +129,14 @@ impl Versions {
         self.entries.get(&version).into_iter().flat_map(|entries| entries.by_id.values())
     }
 
+    /// Iterates over the entries of a version whose id is at least `first`.
+    pub(crate) fn starting_at(&self, version: u32, first: u64) -> impl Iterator<Item = &Entry> {
+        self.entries
+            .get(&version)
+            .into_iter()
+            .flat_map(move |entries| entries.by_id.range(first..).map(|(_, entry)| entry))
+    }
+
     /// The entry of an id in the current version.
     pub(super) fn entry(&self, id: u64) -> Option<&Entry> {
         self.now()?.by_id.get(&id)

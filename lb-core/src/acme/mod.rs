@@ -3,14 +3,19 @@
 mod awaited;
 mod binding;
 mod order;
+mod renewal_info;
 pub(crate) mod run;
+mod schedule;
+mod storage;
 
 use crate::clock::unix_seconds;
-use crate::tls::{Connector, KeyType, Store};
+use crate::tls::{Connector, KeyType, Provenance, Store};
 use awaited::Awaited;
 pub(crate) use binding::Binding;
+use openssl::x509::X509;
+use schedule::{Current, Schedule};
 use std::collections::{HashMap, HashSet};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
 /// How names are proven.
@@ -31,18 +36,46 @@ pub struct Section {
     pub(crate) name: String,
     pub(crate) directory: String,
     pub(crate) contact: Option<String>,
-    /// The file of the account's key, and what it had.
-    pub(crate) account: (String, Option<Vec<u8>>),
+    pub(crate) account_path: String,
+    /// Content of the account key's file, if it existed when the configuration was loaded.
+    pub(crate) account_key: Option<Vec<u8>>,
+    pub(crate) history: Arc<History>,
     pub(crate) binding: Option<Binding>,
     /// What the keys of certificates are like.
     pub(crate) kind: KeyType,
     pub(crate) proof: Proof,
     /// How TLS is spoken with the server.
     pub(crate) connector: Option<Arc<Connector>>,
-    /// Certificates by their names in the store, with the hosts that they are for.
-    pub(crate) certificates: Vec<(String, Vec<String>)>,
+    pub(crate) certificates: Vec<Certificate>,
     pub(crate) store: Arc<Store>,
     pub(crate) progress: Progress,
+}
+
+/// A certificate that a section manages.
+#[derive(Debug)]
+pub(crate) struct Certificate {
+    /// Name in the store.
+    pub(crate) name: String,
+    pub(crate) domains: Vec<String>,
+    /// The file as the configuration names it, and with `default-path` applied.
+    pub(crate) written_path: String,
+    pub(crate) path: String,
+    /// The separate key file, if the `load` line has one.
+    pub(crate) key_path: Option<String>,
+    /// The certificate that was loaded from the file.
+    pub(crate) on_disk: Option<X509>,
+}
+
+/// State of a section that survives reloads.
+#[derive(Debug, Default)]
+pub(crate) struct History {
+    generated_key: Mutex<Option<Vec<u8>>>,
+    /// By certificate name.
+    schedules: Mutex<HashMap<String, Schedule>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// What a section does now.
@@ -50,8 +83,6 @@ pub struct Section {
 pub(crate) struct Progress {
     /// Certificates that are asked for at this moment.
     running: Mutex<HashSet<String>>,
-    /// Certificates that a command wants renewed, and those that have failed, with the time of the next attempt.
-    wanted: Mutex<HashMap<String, i64>>,
     /// Records that somebody makes now.
     awaited: Awaited,
     /// Somebody wants a certificate renewed.
@@ -61,23 +92,36 @@ pub(crate) struct Progress {
 }
 
 impl Section {
-    /// When a certificate is renewed: a twelfth of its life before its end.
-    fn due(&self, name: &str) -> Option<i64> {
-        let (begin, end) = self.store.validity(name)?;
-        let wanted = self.progress.wanted.lock().unwrap_or_else(PoisonError::into_inner);
-        Some(wanted.get(name).copied().unwrap_or(end - (end - begin) / 12))
+    fn with_schedule<T>(&self, name: &str, action: impl FnOnce(&mut Schedule) -> T) -> T {
+        action(lock(&self.history.schedules).entry(name.to_owned()).or_default())
     }
 
-    /// A command wants a certificate renewed.
-    fn is_wanted(&self, name: &str) -> bool {
-        self.progress.wanted.lock().unwrap_or_else(PoisonError::into_inner).get(name) == Some(&0)
+    /// Returns the order that the configuration asks for.
+    fn wanted(&self, certificate: &Certificate) -> Provenance {
+        Provenance::new(&self.directory, &certificate.domains)
+    }
+
+    /// Returns when a certificate is ordered next, in seconds since 1970.
+    fn due(&self, certificate: &Certificate) -> Option<i64> {
+        let pair = self.store.certificate(&certificate.name)?;
+        let current = Current {
+            validity: pair.validity()?,
+            names: &pair.names,
+            provenance: pair.parts.provenance.as_ref(),
+            id: renewal_info::certificate_id(&pair.certificate),
+        };
+        Some(
+            self.with_schedule(&certificate.name, |schedule| {
+                schedule.due(&current, &self.wanted(certificate))
+            }),
+        )
     }
 
     /// Has a certificate renewed now; false: it is not one of this section's.
     pub(crate) fn renew(&self, name: &str) -> bool {
-        let is_known = self.certificates.iter().any(|(known, _)| known == name);
+        let is_known = self.certificates.iter().any(|known| known.name == name);
         if is_known {
-            self.progress.wanted.lock().unwrap_or_else(PoisonError::into_inner).insert(name.to_owned(), 0);
+            self.with_schedule(name, Schedule::force);
             self.progress.bell.send_replace(());
         }
         is_known
@@ -91,9 +135,10 @@ impl Section {
     /// A line for each certificate, as `acme status` has them.
     pub(crate) fn status(&self) -> String {
         let running = self.progress.running.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let line = |(name, _): &(String, _)| {
-            let (_, end) = self.store.validity(name)?;
-            let (due, now) = (self.due(name)?, unix_seconds());
+        let line = |certificate: &Certificate| {
+            let name = &certificate.name;
+            let (_, end) = self.store.certificate(name)?.validity()?;
+            let (due, now) = (self.due(certificate)?, unix_seconds());
             let state = if running.contains(name) { "Running" } else { "Scheduled" };
             let (section, expires) = (&self.name, date(end));
             let next = match running.contains(name) {

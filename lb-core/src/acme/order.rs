@@ -1,9 +1,10 @@
 //! How a certificate is asked for (RFC 8555 7): account, order, proofs, request, certificate.
 
 use super::Binding;
+use crate::http_client::{Request, Response};
 use crate::tls::{Account, Connector, KeyType, encode, request};
-use crate::web::{Answer, ask};
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::time::Duration;
 
 /// Between two looks at what the server has yet to decide, unless it names a time.
@@ -11,7 +12,10 @@ const PAUSE: Duration = Duration::from_secs(2);
 /// How often it is looked at.
 const LOOKS: usize = 60;
 /// How often a message is signed anew because its number was refused.
-const ATTEMPTS: usize = 4;
+const ATTEMPTS: usize = 10;
+
+/// Limit on the size of a response, in bytes.
+pub(super) const MAX_RESPONSE: usize = 1 << 20;
 
 /// The type of signed messages.
 const JOSE: &str = "application/jose+json";
@@ -27,6 +31,18 @@ pub(super) struct Wanted<'a> {
     pub(super) connector: Option<&'a Connector>,
     /// The kind of proof, as the server names it.
     pub(super) challenge: &'a str,
+    /// Identifier of the certificate that this order renews (RFC 9773, 5).
+    pub(super) replaces: Option<&'a str>,
+    /// Set to the `Retry-After` of the error response that ends the order.
+    pub(super) retry_after: &'a Cell<Option<Duration>>,
+}
+
+impl Wanted<'_> {
+    async fn send(&self, request: Request<'_>) -> Result<Response, String> {
+        let response = Request { connector: self.connector, ..request }.send(MAX_RESPONSE).await?;
+        self.retry_after.set(response.retry_after().filter(|_| response.status >= 400));
+        Ok(response)
+    }
 }
 
 /// Proves that names are ours.
@@ -62,12 +78,24 @@ struct Talk<'a> {
 /// # Errors
 /// The server does not give it: why.
 pub(super) async fn order(wanted: &Wanted<'_>, prover: &impl Prover) -> Result<String, String> {
-    let answer = ask(("GET", wanted.directory), None, wanted.connector).await?;
+    let answer = wanted.send(Request::get(wanted.directory)).await?;
+    if answer.status != 200 {
+        return Err(format!("{} answers {}", wanted.directory, answer.status));
+    }
     let mut talk = Talk { wanted, directory: body(&answer)?, nonce: None, account: None };
     talk.account = Some(talk.register().await?);
     let names: Vec<Value> = wanted.names.iter().map(|name| json!({ "type": "dns", "value": name })).collect();
     let url = talk.place("newOrder")?;
-    let answer = talk.post(&url, &json!({ "identifiers": names }).to_string()).await?;
+    let mut renewal = None;
+    if let Some(id) = wanted.replaces.filter(|_| talk.directory.get("renewalInfo").is_some()) {
+        // A server refuses `replaces` for a certificate of another account or one already replaced.
+        let result = talk.post(&url, &json!({ "identifiers": names, "replaces": id }).to_string()).await;
+        renewal = Some(result).filter(|result| result.is_ok() || wanted.retry_after.get().is_some());
+    }
+    let answer = match renewal {
+        Some(result) => result?,
+        None => talk.post(&url, &json!({ "identifiers": names }).to_string()).await?,
+    };
     let place = answer.header("location").ok_or("the order has no address")?.to_owned();
     let order = body(&answer)?;
     let mut open = Vec::new();
@@ -102,7 +130,7 @@ impl Talk<'_> {
 
     /// The account's address, by which the server knows it from now on.
     async fn register(&mut self) -> Result<String, String> {
-        let address = |answer: &Answer| answer.header("location").map(str::to_owned);
+        let address = |answer: &Response| answer.header("location").map(str::to_owned);
         let url = self.place("newAccount")?;
         let contact =
             self.wanted.contact.map(|address| vec![format!("mailto:{address}")]).unwrap_or_default();
@@ -121,12 +149,15 @@ impl Talk<'_> {
     }
 
     /// Sends a signed message; an empty one only looks.
-    async fn post(&mut self, url: &str, payload: &str) -> Result<Answer, String> {
+    async fn post(&mut self, url: &str, payload: &str) -> Result<Response, String> {
         for _ in 0..ATTEMPTS {
             let nonce = match self.nonce.take() {
                 Some(nonce) => nonce,
                 None => {
-                    let answer = ask(("HEAD", &self.place("newNonce")?), None, self.wanted.connector).await?;
+                    let answer = self
+                        .wanted
+                        .send(Request { method: "HEAD", ..Request::get(&self.place("newNonce")?) })
+                        .await?;
                     answer.header("replay-nonce").ok_or("the server gives no nonce")?.to_owned()
                 }
             };
@@ -136,7 +167,7 @@ impl Talk<'_> {
                 return Err("the server's addresses and numbers have characters that none may have".into());
             }
             let message = self.wanted.account.sign((url, &nonce), self.account.as_deref(), payload)?;
-            let answer = ask(("POST", url), Some((JOSE, message.as_bytes())), self.wanted.connector).await?;
+            let answer = self.wanted.send(Request::post(url, JOSE, message.as_bytes())).await?;
             self.nonce = answer.header("replay-nonce").map(str::to_owned);
             if (200..300).contains(&answer.status) {
                 return Ok(answer);
@@ -194,15 +225,15 @@ impl Talk<'_> {
                 }
                 _ => {}
             }
-            let said = answer.header("retry-after").and_then(|seconds| seconds.parse().ok());
-            let pause = said.map_or(PAUSE, |seconds: u64| Duration::from_secs(seconds.clamp(1, 60)));
+            let pause =
+                answer.retry_after().map_or(PAUSE, |delay| Duration::from_secs(delay.as_secs().clamp(1, 60)));
             tokio::time::sleep(pause).await;
         }
         Err(format!("{url} is not decided in time"))
     }
 }
 
-fn body(answer: &Answer) -> Result<Value, String> {
+fn body(answer: &Response) -> Result<Value, String> {
     serde_json::from_slice(&answer.body).map_err(|error| format!("the answer is no JSON: {error}"))
 }
 

@@ -1,17 +1,18 @@
 //! The tasks that ask for certificates when they are due.
 
 use super::order::{Challenge, Prover, Wanted, order};
-use super::{Proof, Section};
+use super::{Certificate, Proof, Section, lock, renewal_info, storage};
 use crate::clock::unix_seconds;
 use crate::process;
-use crate::tls::{Account, encode};
+use crate::tls::encode;
 use haproxy_cfg_parser::Severity;
+use openssl::x509::X509;
 use sha2::{Digest, Sha256};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::{Arc, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
@@ -39,8 +40,8 @@ const START: Duration = Duration::from_secs(1);
 const PAUSE: u64 = 12 * 3600;
 /// How often it is looked whether this node has to ask for what another one should have asked for, in seconds.
 const WATCH: u64 = 5;
-/// The first pause after a failure in seconds, and the longest.
-const RETRY: (i64, i64) = (10, 3600);
+/// Seconds until a failed write of a certificate is repeated.
+const WRITE_RETRY: u64 = 60;
 
 /// The tasks of a plan's sections.
 #[derive(Default)]
@@ -63,6 +64,8 @@ impl Tasks {
         }
         self.running.drain(..).for_each(|task| task.abort());
         for section in sections {
+            let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
+            lock(&section.history.schedules).retain(|name, _| is_managed(name));
             let tasks = (0..section.certificates.len()).map(|index| {
                 tokio::task::spawn_local(keep(
                     Arc::downgrade(section),
@@ -82,53 +85,127 @@ impl Drop for Tasks {
     }
 }
 
-/// Keeps a certificate of a section new.
+/// Renews one certificate of a section when it is due, and keeps its file up to date.
 async fn keep(section: Weak<Section>, index: usize, make: Maker, speaks: Speaks) {
+    let mut file = File::default();
+    if let Some(section) = section.upgrade() {
+        file.content = section.certificates.get(index).and_then(|certificate| certificate.on_disk.clone());
+        // An unusable key is reported with the first order.
+        let _ = storage::account(&section).await;
+    }
     tokio::time::sleep(START).await;
-    let mut pause = RETRY.0;
     while let Some(section) = section.upgrade() {
-        let Some((name, hosts)) = section.certificates.get(index) else { return };
-        let mut bell = section.progress.bell.subscribe();
-        let running = || section.progress.running.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_due = section.due(name).is_some_and(|due| due <= unix_seconds());
-        // Others get it from the node that asks, and a command is obeyed by the one that it was given to.
-        let waits = is_due && !speaks() && !section.is_wanted(name);
-        if is_due && !waits {
-            running().insert(name.clone());
-            let done = renew(&section, name, hosts, &make).await;
-            running().remove(name);
-            let mut wanted = section.progress.wanted.lock().unwrap_or_else(PoisonError::into_inner);
-            match done {
-                Ok(()) => {
-                    wanted.remove(name);
-                    pause = RETRY.0;
-                    process::tell(
-                        Severity::Notice,
-                        &format!("acme: {name}: Successful update of the certificate."),
-                    );
-                }
-                Err(why) => {
-                    wanted.insert(name.clone(), unix_seconds() + pause);
-                    process::tell(Severity::Warning, &format!("acme: {name}: {why}, retrying in {pause}s."));
-                    pause = (pause * 2).min(RETRY.1);
-                }
+        let Some(certificate) = section.certificates.get(index) else { return };
+        let (mut bell, mut replaced) = (section.progress.bell.subscribe(), section.store.changed.subscribe());
+        file.update(&section, certificate).await;
+        let next_poll = poll_renewal_info(&section, certificate).await;
+        let due = section.due(certificate).unwrap_or(i64::MAX);
+        // In a cluster the leader orders and replicates; `acme renew` orders on the node that receives it.
+        let may_order = speaks() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
+        let mut wait = match due <= unix_seconds() {
+            true if may_order => {
+                attempt(&section, certificate, &make).await;
+                continue;
             }
+            true => WATCH,
+            false => u64::try_from(due.min(next_poll) - unix_seconds()).unwrap_or(0).clamp(1, PAUSE),
+        };
+        if file.is_failing {
+            wait = wait.min(WRITE_RETRY);
         }
-        let wait = section
-            .due(name)
-            .map_or(PAUSE, |next| u64::try_from(next - unix_seconds()).unwrap_or(0).clamp(1, PAUSE));
-        let wait = if waits { WATCH } else { wait };
         drop(section);
         tokio::select! {
             () = tokio::time::sleep(Duration::from_secs(wait)) => {}
             Ok(()) = bell.changed() => {}
+            Ok(()) = replaced.changed() => {}
         }
     }
 }
 
-async fn renew(section: &Section, name: &str, hosts: &[String], make: &Maker) -> Result<(), String> {
+/// The state of a certificate's file.
+#[derive(Default)]
+struct File {
+    content: Option<X509>,
+    is_failing: bool,
+}
+
+impl File {
+    /// Writes the current certificate if it comes from an order, by this node or by another.
+    async fn update(&mut self, section: &Section, certificate: &Certificate) {
+        let Some(pair) = section.store.certificate(&certificate.name) else { return };
+        if pair.parts.provenance.is_none() || self.content.as_ref() == Some(&pair.certificate) {
+            return;
+        }
+        match storage::write(certificate, &pair).await {
+            Ok(()) => *self = Self { content: Some(pair.certificate.clone()), is_failing: false },
+            Err(_) if self.is_failing => {}
+            Err(error) => {
+                self.is_failing = true;
+                let path = &certificate.path;
+                let text =
+                    format!("acme: cannot write '{path}': {error}. The next start will order it again.");
+                process::tell(Severity::Warning, &text);
+            }
+        }
+    }
+}
+
+/// Returns the ARI identifier of the current certificate if the section's CA issued it.
+fn renewal_id(section: &Section, certificate: &Certificate) -> Option<String> {
+    let pair = section.store.certificate(&certificate.name)?;
+    pair.parts.provenance.as_ref().filter(|provenance| provenance.directory == section.directory)?;
+    renewal_info::certificate_id(&pair.certificate)
+}
+
+/// Refreshes the CA's renewal suggestion if it is stale. Returns the time of the next poll.
+async fn poll_renewal_info(section: &Section, certificate: &Certificate) -> i64 {
+    let Some(id) = renewal_id(section, certificate) else { return i64::MAX };
+    let known = section.with_schedule(&certificate.name, |schedule| {
+        schedule
+            .suggestion
+            .as_ref()
+            .filter(|known| known.id == id)
+            .map(|known| (known.window, known.next_poll))
+    });
+    let (window, next_poll) = known.unwrap_or_default();
+    if next_poll > unix_seconds() {
+        return next_poll;
+    }
+    let _turn = section.progress.turn.lock().await;
+    let suggestion = renewal_info::poll(section, id, window).await;
+    section.with_schedule(&certificate.name, |schedule| schedule.suggestion.insert(suggestion).next_poll)
+}
+
+/// Orders a certificate, then records and logs the result.
+async fn attempt(section: &Section, certificate: &Certificate, make: &Maker) {
+    let (name, wanted, retry_after) = (&certificate.name, section.wanted(certificate), Cell::default());
+    lock(&section.progress.running).insert(name.clone());
+    let result = renew(section, certificate, make, &retry_after).await;
+    lock(&section.progress.running).remove(name);
+    match result {
+        Ok(()) => {
+            section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds()));
+            process::tell(Severity::Notice, &format!("acme: {name}: Successful update of the certificate."));
+        }
+        Err(why) => {
+            let retry_after = retry_after.get().map(|delay: Duration| delay.as_secs());
+            let delay =
+                section.with_schedule(name, |schedule| schedule.failed(wanted, retry_after, unix_seconds()));
+            process::tell(Severity::Warning, &format!("acme: {name}: {why}, retrying in {delay}s."));
+        }
+    }
+}
+
+async fn renew(
+    section: &Section,
+    certificate: &Certificate,
+    make: &Maker,
+    retry_after: &Cell<Option<Duration>>,
+) -> Result<(), String> {
+    let (name, hosts) = (certificate.name.as_str(), &certificate.domains);
     let turn = section.progress.turn.lock().await;
-    let account = account(section)?;
+    let account = storage::account(section).await?;
+    let replaces = renewal_id(section, certificate);
     let proofs = Proofs { section, name, make, turn: RefCell::new(Some(turn)), tokens: RefCell::default() };
     let wanted = Wanted {
         directory: &section.directory,
@@ -142,10 +219,12 @@ async fn renew(section: &Section, name: &str, hosts: &[String], make: &Maker) ->
             Proof::Http { .. } => "http-01",
             Proof::Dns { .. } => "dns-01",
         },
+        replaces: replaces.as_deref(),
+        retry_after,
     };
     let text = order(&wanted, &proofs).await;
     proofs.end().await;
-    make(Deed::Certificate(name.to_owned(), text?)).await?;
+    make(Deed::Certificate(name.to_owned(), section.wanted(certificate).comment() + &text?)).await?;
     make(Deed::Event(format!("acme newcert {name}\n"))).await
 }
 
@@ -217,27 +296,4 @@ fn announce(certificate: &str, challenge: &Challenge, print: &str, told: &[(&str
         "acme deploy {certificate} thumbprint {print}\n{}dns-01-record \"{record}\"\n{authorization}\n",
         told.collect::<String>()
     )
-}
-
-/// The account's key: that of the file, or a new one, which is written there for the next time.
-fn account(section: &Section) -> Result<Account, String> {
-    let (path, text) = &section.account;
-    // A task before this one may have written it.
-    if let Some(text) = text.clone().or_else(|| std::fs::read(path).ok()) {
-        return Account::read(&text).ok_or_else(|| format!("'{path}' has no key for an account"));
-    }
-    let (account, text) = Account::create(&section.kind)?;
-    process::tell(
-        Severity::Notice,
-        &format!("acme: generate account key '{path}' for acme section '{}'.", section.name),
-    );
-    use std::io::Write;
-    use std::os::unix::fs::OpenOptionsExt;
-    let file = std::fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    if let Err(error) = file.and_then(|mut file| file.write_all(&text)) {
-        let text =
-            format!("acme: '{path}' cannot be written ({error}): the next start makes another account.");
-        process::tell(Severity::Warning, &text);
-    }
-    Ok(account)
 }

@@ -1,10 +1,10 @@
 //! `acme` sections, with the certificates of `crt-store` sections that name them.
 
-use super::tls::session;
-use super::{Context, Options};
-use crate::acme::{Binding, Progress, Proof, Section};
-use crate::tls::{KeyType, Names, Spoken, Store, hosts};
-use haproxy_cfg_parser::model::{Acme, Config, ServerLine};
+use super::default_path::rebase;
+use super::{Context, Options, http_client};
+use crate::acme::{Binding, Certificate, Progress, Proof, Section};
+use crate::tls::{KeyType, Store, hosts};
+use haproxy_cfg_parser::model::{Acme, Config};
 use std::path::Path;
 use std::sync::Arc;
 
@@ -32,15 +32,28 @@ pub(super) fn sections(
         let of_section = loads().filter(|(_, load)| option(load, "acme").as_ref() == Some(&acme.name));
         let mut certificates = Vec::new();
         for (known, load) in of_section {
-            let (name, names) =
-                (store.name_of(known, load), hosts(&option(load, "domains").unwrap_or_default()));
-            if names.is_empty() {
+            let name = store.name_of(known, load);
+            let mut domains = hosts(&option(load, "domains").unwrap_or_default().to_ascii_lowercase());
+            let mut seen = std::collections::HashSet::new();
+            domains.retain(|domain| seen.insert(domain.clone()));
+            if domains.is_empty() {
                 context.error(&load.place, "'load' : 'acme' needs the names of 'domains'.");
             }
+            let on_disk = store.certificate(&name);
             if let Some(previous) = options.previous {
                 store.inherit(&previous.store, &name);
             }
-            certificates.push((name, names));
+            let (written_path, key_path) = store.paths_of(known, load);
+            let (path, key_path) =
+                (rebase(config, &written_path), key_path.map(|path| rebase(config, &path)));
+            certificates.push(Certificate {
+                name,
+                domains,
+                written_path,
+                path,
+                key_path,
+                on_disk: on_disk.map(|pair| pair.certificate.clone()),
+            });
         }
         match section(acme, certificates, store, options, context) {
             Ok(section) => found.push(Arc::new(section)),
@@ -52,7 +65,7 @@ pub(super) fn sections(
 
 fn section(
     acme: &Acme,
-    certificates: Vec<(String, Vec<String>)>,
+    certificates: Vec<Certificate>,
     store: &Arc<Store>,
     options: &Options<'_>,
     context: &mut Context<'_>,
@@ -70,34 +83,52 @@ fn section(
         }
         Some(_) => return Err("lb proves names by 'challenge http-01' and 'challenge dns-01' alone".into()),
     };
-    let connector = if directory.starts_with("https:") {
-        let line = ServerLine {
-            ssl: true,
-            others: vec![("ca-file", vec!["@system-ca".into()]), ("verify", vec!["required".into()])],
-            ..ServerLine::blank(acme.place.clone())
-        };
-        Some(session(&line, Names::default(), Spoken { in_traffic: true, in_checks: false }, context)?)
-    } else {
-        None
-    };
-    let path = acme.account_key.clone().unwrap_or_else(|| format!("{}.account.key", acme.name));
-    let text = options.world.read(Path::new(&path)).ok();
+    let connector =
+        directory.starts_with("https:").then(|| http_client::connector(&acme.place, None, None, context));
+    let (account_path, account_key) = account(acme, &certificates, store, options, context.config);
+    let previous = options.previous.and_then(|plan| plan.acmes.iter().find(|known| known.name == acme.name));
     let is_rsa = acme.keytype.is_some_and(|kind| kind.eq_ignore_ascii_case("rsa"));
     Ok(Section {
         name: acme.name.clone(),
         directory,
         contact: acme.contact.clone(),
-        account: (path, text),
+        account_path,
+        account_key,
+        history: previous.map(|known| Arc::clone(&known.history)).unwrap_or_default(),
         binding: binding(acme, options, context)?,
         kind: match is_rsa {
             true => KeyType::Rsa(acme.bits.unwrap_or(2048)),
             false => KeyType::Curve(acme.curves.clone().unwrap_or_else(|| "P-384".into())),
         },
         proof,
-        connector,
+        connector: connector.transpose()?,
         certificates,
         store: Arc::clone(store),
         progress: Progress::default(),
+    })
+}
+
+/// Locates the account key and reads it if it exists. A relative path is tried below `crt-base` and
+/// as written. Without `account-key` and `crt-base`, a new key goes next to the first certificate,
+/// because a service's working directory is usually read-only.
+fn account(
+    acme: &Acme,
+    certificates: &[Certificate],
+    store: &Store,
+    options: &Options<'_>,
+    config: &Config,
+) -> (String, Option<Vec<u8>>) {
+    let name = acme.account_key.clone().unwrap_or_else(|| format!("{}.account.key", acme.name));
+    let below_base = store.defaults.certificate(&name);
+    let existing = [&below_base, &name]
+        .into_iter()
+        .find_map(|path| Some((rebase(config, path), Some(options.world.read(Path::new(path)).ok()?))));
+    existing.unwrap_or_else(|| match certificates.first() {
+        Some(first) if acme.account_key.is_none() && below_base == name => {
+            let file = Path::new(&first.written_path).with_file_name(&name);
+            (rebase(config, &file.to_string_lossy()), options.world.read(&file).ok())
+        }
+        _ => (rebase(config, &below_base), None),
     })
 }
 

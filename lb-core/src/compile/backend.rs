@@ -3,7 +3,7 @@
 use super::frontend::{forward_for, rules};
 use super::ids::Ids;
 use super::page::page;
-use super::tls::{connector, session};
+use super::tls::connector;
 use super::way::{pool_name, tlvs, way};
 use super::{Context, Options, check, condition, fingerprint, registry, server_address};
 use crate::acl::Selector;
@@ -18,7 +18,7 @@ use crate::resolve::{self, Start};
 use crate::rule::{Kind, Replies, Ruleset};
 use crate::sample::{Expr, Place};
 use crate::server::{Farm, Lineup, Server, ServerAddress, persistence};
-use crate::tls::{Connector, Names, Spoken};
+use crate::tls::Connector;
 use arc_swap::ArcSwap;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::{self, Address, Directory, FormatPart, Host};
@@ -94,7 +94,7 @@ pub(super) fn backend(
         cases: context.cases.clone().filter(|_| proxy.options.h1_case_adjust.1),
         compression: Compression::of(proxy),
         filters: context.filters.clone(),
-        stick: proxy.stick.iter().filter_map(|rule| Stick::compile(rule, proxy, context)).collect(),
+        stick: Stick::compile_all(proxy, context).into_iter().collect(),
         servers: lineup,
         discoveries: registry::discoveries(proxy, previous, |line| directory(line, context)),
         watches: ArcSwap::from_pointee(watches.into_iter().map(Arc::new).collect()),
@@ -117,20 +117,17 @@ pub(super) fn backend(
     })
 }
 
-/// How a directory is spoken to by TLS, if it is.
+/// Compiles the TLS configuration of a `discover` line with an `https` URL.
 fn directory(line: &model::Discover, context: &mut Context<'_>) -> Option<Arc<Connector>> {
-    let Directory::Kubernetes(service) = &line.directory else { return None };
-    if !service.url.starts_with("https:") {
-        return None;
-    }
-    let authority = service.ca_file.clone().unwrap_or_else(|| "@system-ca".into());
-    let server = model::ServerLine {
-        ssl: true,
-        others: vec![("ca-file", vec![authority]), ("verify", vec!["required".into()])],
-        ..model::ServerLine::blank(line.place.clone())
+    let (kind, ca_file) = match &line.directory {
+        Directory::Kubernetes(service) if service.url.starts_with("https:") => {
+            ("kubernetes", service.ca_file.as_deref())
+        }
+        Directory::Consul { url, .. } if url.starts_with("https:") => ("consul", None),
+        _ => return None,
     };
-    let made = session(&server, Names::default(), Spoken { in_traffic: true, in_checks: false }, context);
-    made.map_err(|why| context.error(&line.place, format!("'discover kubernetes' : {why}"))).ok()
+    let connector = super::http_client::connector(&line.place, ca_file, None, context);
+    connector.map_err(|why| context.error(&line.place, format!("'discover {kind}' : {why}"))).ok()
 }
 
 /// The cookie of `persist rdp-cookie[(NAME)]`.

@@ -23,6 +23,8 @@ pub(super) fn binds(
     let mut specs = Vec::new();
     let mut ids = Ids::new(proxy.binds.iter().filter_map(|line| line.options.id), 1);
     for line in &proxy.binds {
+        let adjusted = with_unix_defaults(line, &context.config.global);
+        let line = adjusted.as_ref().unwrap_or(line);
         let held = Some((options.held, permits));
         let counts = proxy.options.others.iter().any(|option| option.0 == "option socket-stats");
         let side = Side {
@@ -39,6 +41,34 @@ pub(super) fn binds(
         line_specs(line, side, &mut ids, &mut specs);
     }
     specs
+}
+
+/// Applies `unix-bind` to a line that has Unix socket paths.
+fn with_unix_defaults(line: &model::Bind, global: &model::Global) -> Option<model::Bind> {
+    if global.unix_bind.is_empty()
+        || !line.addresses.iter().any(|(address, _)| matches!(address, Address::Unix(_)))
+    {
+        return None;
+    }
+    let setting =
+        |name: &str| global.unix_bind.iter().rfind(|(known, _)| known == name).map(|(_, value)| value);
+    let mut line = line.clone();
+    for (address, _) in &mut line.addresses {
+        if let (Address::Unix(path), Some(prefix)) = (address, setting("prefix")) {
+            path.insert_str(0, prefix);
+        }
+    }
+    let options = &mut line.options;
+    options.mode = options.mode.or_else(|| u32::from_str_radix(setting("mode")?, 8).ok());
+    if options.user.is_none() && options.uid.is_none() {
+        (options.user, options.uid) =
+            (setting("user").cloned(), setting("uid").and_then(|id| id.parse().ok()));
+    }
+    if options.group.is_none() && options.gid.is_none() {
+        (options.group, options.gid) =
+            (setting("group").cloned(), setting("gid").and_then(|id| id.parse().ok()));
+    }
+    Some(line)
 }
 
 /// The addresses of `stats socket` lines.
@@ -96,7 +126,17 @@ pub(super) fn misplaced(config: &model::Config) -> Vec<Diagnostic> {
         ),
         help: None,
     };
-    wrong.map(finding).collect()
+    // Serving such a line in clear text would skip the client certificate check that it asks for.
+    let encrypted =
+        config.global.stats_sockets.iter().map(|socket| &socket.bind).filter(|line| line.options.ssl);
+    let refusal = |line: &model::Bind| Diagnostic {
+        message: format!(
+            "config : parsing [{}] : 'stats socket' : 'ssl' is not supported by lb; put a TLS frontend in 'mode tcp' before a Unix socket.",
+            line.place
+        ),
+        ..finding(line)
+    };
+    wrong.map(finding).chain(encrypted.map(refusal)).collect()
 }
 
 /// A finding for each address of a kind that HAProxy listens on and lb does not.

@@ -12,6 +12,7 @@ use crate::proxy::Backend;
 use crate::server::{Server, ServerAddress};
 use haproxy_cfg_parser::model::{Address, Config, Host, ServerLine};
 use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
+use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
@@ -45,6 +46,22 @@ struct Newcomer {
     leader: Option<Arc<Server>>,
 }
 
+/// The names and ids in use in a backend, collected once for a batch of new servers.
+struct Taken {
+    names: HashSet<String>,
+    ids: Ids,
+}
+
+impl Taken {
+    fn of(backend: &Backend) -> Self {
+        let servers = backend.servers.load();
+        Self {
+            names: servers.iter().map(|server| server.name.clone()).collect(),
+            ids: Ids::new(servers.iter().map(|server| server.id), 1),
+        }
+    }
+}
+
 /// Whether such a server could be added.
 ///
 /// # Errors
@@ -55,7 +72,7 @@ pub(crate) fn check_server(
     name: &str,
     words: &[String],
 ) -> Result<(), String> {
-    newcomer(plan, backend, (name, words), false).map(drop)
+    newcomer(plan, backend, (name, words), false, &mut Taken::of(backend)).map(drop)
 }
 
 /// Makes a server as the words behind its name say: in maintenance and with its checks disabled, but for one that was
@@ -65,11 +82,12 @@ fn newcomer(
     backend: &Backend,
     (name, words): (&str, &[String]),
     discovered: bool,
+    taken: &mut Taken,
 ) -> Result<Newcomer, String> {
     if !backend.balance.is_dynamic() {
         return Err("Backend must use a dynamic load balancing to support dynamic servers.".into());
     }
-    if backend.servers.find(name).is_some() {
+    if !taken.names.insert(name.to_owned()) {
         return Err(TAKEN.into());
     }
     let mut line = read(backend, name, words)?;
@@ -88,7 +106,7 @@ fn newcomer(
     let way = Way { tls: connector(&line, section, &mut context)?, pool_name, ..way(&line, &context)? };
     let tlvs = tlvs(&line, &mut context).unwrap_or_default();
     let address = address(&line)?;
-    let id = id(backend, &line)?;
+    let id = id(backend, &line, taken)?;
     guid::of_server(&line).map_or(Ok(()), |guid| guid::is_free(plan, guid))?;
     if discovered && line.check.track.is_some() {
         return Err("'track' is not for servers that come and go by themselves.".into());
@@ -115,22 +133,38 @@ fn newcomer(
 /// # Errors
 /// What is wrong, in HAProxy's words.
 pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[String]) -> Result<(), String> {
-    enter(plan, backend, newcomer(plan, backend, (name, words), false)?)
+    enter(plan, backend, vec![newcomer(plan, backend, (name, words), false, &mut Taken::of(backend))?])
 }
 
-/// Adds a server that a directory knows: it is used at once, as one of the file is at start.
-///
-/// # Errors
-/// What is wrong, in HAProxy's words.
-pub(crate) fn add_found(plan: &Plan, line: &Discovery, found: &Found) -> Result<(), String> {
-    let backend = plan.backends.find(&line.backend).ok_or("No such backend.")?;
-    let words = words(line, found.address);
-    enter(plan, &backend, newcomer(plan, &backend, (&found.name, &words), true)?)?;
-    if let Some(server) = backend.servers.find(&found.name) {
-        // Requests that wait for any server wait no more.
+/// Adds discovered servers, which receive traffic at once. Returns one result per server.
+pub(crate) fn add_discovered(
+    plan: &Plan,
+    backend: &Backend,
+    line: &Discovery,
+    all: &[&Found],
+) -> Vec<Result<(), String>> {
+    if all.is_empty() {
+        return Vec::new();
+    }
+    let (mut taken, mut newcomers, mut added) = (Taken::of(backend), Vec::new(), Vec::new());
+    let prepare = |found: &&Found| {
+        let newcomer = newcomer(plan, backend, (&found.name, &words(line, found.address)), true, &mut taken)?;
+        added.push((Arc::clone(&newcomer.server), found.weight));
+        newcomers.push(newcomer);
+        Ok(())
+    };
+    let results = all.iter().map(prepare).collect();
+    if let Err(why) = enter(plan, backend, newcomers) {
+        return vec![Err(why); all.len()];
+    }
+    for (server, weight) in added {
+        if let Some(weight) = weight {
+            server.set_weight(weight);
+        }
+        // Requests in the backend's queue can use the new server.
         backend.farm.dispatch(&server);
     }
-    Ok(())
+    results
 }
 
 /// What a `server` line would say of it.
@@ -144,7 +178,7 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
     for backend in plan.backends.load().iter() {
         for line in &backend.discoveries {
             let words = words(line, SocketAddr::from(([127, 0, 0, 1], 1)));
-            if let Err(why) = newcomer(plan, backend, ("discovered", &words), true)
+            if let Err(why) = newcomer(plan, backend, ("discovered", &words), true, &mut Taken::of(backend))
                 && why != TAKEN
             {
                 let message = format!("'discover' in backend '{}' : {why}", backend.name);
@@ -161,52 +195,67 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
 pub(super) fn carry(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
         let Some(before) = previous.backends.find(&new.name) else { continue };
+        let servers = super::registry::servers(Some(&before));
+        let mut watches: HashMap<usize, Vec<Watch>> = HashMap::new();
+        for watch in before.watches.load().iter() {
+            watches.entry(watch.server.uid).or_default().push(Watch::clone(watch));
+        }
         for line in &new.discoveries {
             let same = before.checks == new.checks
                 && before.mode == new.mode
                 && before.discoveries.iter().any(|known| Arc::ptr_eq(known, line));
-            for found in line.present() {
-                let Some(known) = before.servers.find(&found.name).filter(|server| server.discovered) else {
-                    continue;
-                };
-                let added = if same && known.way.tls.is_none() {
-                    let watches = before.watches.load();
-                    let watches = watches.iter().filter(|watch| watch.server.uid == known.uid);
-                    let watches = watches.map(|watch| Watch::clone(watch)).collect();
-                    enter(plan, new, Newcomer { server: known, watches, leader: None })
-                } else {
-                    add_found(plan, line, &found)
-                };
-                if let Err(why) = added {
+            line.commit_connector();
+            let present = line.present();
+            let (mut kept, mut rebuilt) = (Vec::new(), Vec::new());
+            let taken = Taken::of(new);
+            for found in &present {
+                match servers.get(&found.name).filter(|server| server.discovered) {
+                    Some(known) if same && known.way.tls.is_none() && !taken.names.contains(&found.name) => {
+                        let watches = watches.remove(&known.uid).unwrap_or_default();
+                        kept.push(Newcomer { server: Arc::clone(known), watches, leader: None });
+                    }
+                    Some(_) => rebuilt.push(found),
+                    None => {}
+                }
+            }
+            // Cannot fail: servers whose names are taken go to `rebuilt`, where the error is reported.
+            let _ = enter(plan, new, kept);
+            for (found, result) in rebuilt.iter().zip(add_discovered(plan, new, line, &rebuilt)) {
+                if let Err(why) = result {
                     let text =
                         format!("backend '{}': discover: server '{}' is lost: {why}", new.name, found.name);
                     process::tell(Severity::Warning, &text);
-                    line.note(Step::Leave(found.name), false);
+                    line.note(Step::Leave(found.name.clone()), false);
                 }
             }
         }
     }
 }
 
-/// Makes it one of its backend's servers.
-fn enter(plan: &Plan, backend: &Backend, newcomer: Newcomer) -> Result<(), String> {
-    let Newcomer { server, watches, leader } = newcomer;
-    if let Some(leader) = &leader {
-        server.set_tracked(Some(Arc::clone(leader)));
-        leader.add_tracker(&server);
-        server.mirror(leader);
+/// Inserts servers into their backend, all or none.
+fn enter(plan: &Plan, backend: &Backend, newcomers: Vec<Newcomer>) -> Result<(), String> {
+    if newcomers.is_empty() {
+        return Ok(());
+    }
+    for Newcomer { server, leader, .. } in &newcomers {
+        if let Some(leader) = leader {
+            server.set_tracked(Some(Arc::clone(leader)));
+            leader.add_tracker(server);
+            server.mirror(leader);
+        }
     }
     backend.servers.edit(|servers| {
-        if servers.iter().any(|known| known.name == server.name) {
+        let names: HashSet<&str> = newcomers.iter().map(|new| new.server.name.as_str()).collect();
+        if servers.iter().any(|known| names.contains(known.name.as_str())) {
             return Err(TAKEN.to_owned());
         }
-        servers.push(Arc::clone(&server));
+        servers.extend(newcomers.iter().map(|new| Arc::clone(&new.server)));
         Ok(())
     })?;
     check::tie(backend);
     backend.watches.rcu(|known| {
         let mut all = Vec::clone(known);
-        all.extend(watches.iter().cloned().map(Arc::new));
+        all.extend(newcomers.iter().flat_map(|new| &new.watches).cloned().map(Arc::new));
         all
     });
     backend.farm.changed();
@@ -262,18 +311,39 @@ pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Resul
         removable(plan, server).map_err(Obstacle::why)?;
         Ok(servers.remove(at))
     })?;
-    gone.retired.store(true, Relaxed);
-    gone.way.tls.iter().for_each(|connector| plan.store.forget_server(connector));
-    if let Some(leader) = gone.tracked() {
-        leader.remove_tracker(&gone);
+    retire(plan, backend, &[gone]);
+    Ok(())
+}
+
+/// Deletes those of `candidates` that are [`removable`], and returns them.
+pub(crate) fn delete_servers(plan: &Plan, backend: &Backend, candidates: &[Arc<Server>]) -> Vec<Arc<Server>> {
+    let ready: HashSet<usize> =
+        candidates.iter().filter(|server| removable(plan, server).is_ok()).map(|server| server.uid).collect();
+    if ready.is_empty() {
+        return Vec::new();
+    }
+    let gone = backend
+        .servers
+        .edit(|servers| Ok(servers.extract_if(.., |server| ready.contains(&server.uid)).collect()));
+    let gone: Vec<Arc<Server>> = gone.unwrap_or_default();
+    retire(plan, backend, &gone);
+    gone
+}
+
+/// Releases the checks and other references of servers that have left the backend's list.
+fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
+    for gone in servers {
+        gone.retired.store(true, Relaxed);
+        gone.way.tls.iter().for_each(|connector| plan.store.forget_server(connector));
+        if let Some(leader) = gone.tracked() {
+            leader.remove_tracker(gone);
+        }
     }
     backend.watches.rcu(|known| {
-        let others = known.iter().filter(|watch| watch.server.uid != gone.uid);
-        others.cloned().collect::<Vec<_>>()
+        known.iter().filter(|watch| !watch.server.retired.load(Relaxed)).cloned().collect::<Vec<_>>()
     });
     backend.farm.changed();
     plan.revised.send_replace(());
-    Ok(())
 }
 
 /// Reads the words as a `server` line of a file is read.
@@ -348,10 +418,10 @@ fn address(line: &ServerLine) -> Result<ServerAddress, String> {
     }
 }
 
-fn id(backend: &Backend, line: &ServerLine) -> Result<u32, String> {
+fn id(backend: &Backend, line: &ServerLine, taken: &mut Taken) -> Result<u32, String> {
     let servers = backend.servers.load();
     match line.id {
-        None => Ok(Ids::new(servers.iter().map(|server| server.id), 1).free()),
+        None => Ok(taken.ids.free()),
         Some(id) => match servers.iter().find(|server| server.id == id) {
             None => Ok(id),
             Some(known) => {

@@ -40,7 +40,8 @@ pub(super) fn frontend(
             );
             return None;
         }
-        let place = Place::HttpRequestFrontend;
+        // The parser has checked what this kind of section may fetch.
+        let place = Place::HttpRequestBackend;
         let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(&raw::bytes(name)));
         Some((Format::styled(format, context, place, Style::Id)?, header))
     });

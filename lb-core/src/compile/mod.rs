@@ -4,10 +4,13 @@ mod acme;
 mod backend;
 mod bind;
 mod check;
+mod default_path;
 mod dynamic;
 mod dynamic_backend;
 mod frontend;
+mod grants;
 mod held;
+mod http_client;
 mod ids;
 mod otel;
 mod page;
@@ -24,7 +27,9 @@ mod way;
 
 #[cfg(test)]
 pub(crate) use check::settings as check_settings;
-pub(crate) use dynamic::{Obstacle, add_found, add_server, check_server, delete_server, removable};
+pub(crate) use dynamic::{
+    Obstacle, add_discovered, add_server, check_server, delete_server, delete_servers, removable,
+};
 pub(crate) use dynamic_backend::{add_backend, backend_removable, delete_backend};
 pub use held::Held;
 pub use registry::succeed;
@@ -50,6 +55,7 @@ use crate::sample::Place;
 use crate::server::Server;
 use crate::table::Tables;
 use crate::tls::Store;
+pub use grants::grants;
 use haproxy_cfg_parser::model::{self, Class, Config};
 use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use std::collections::{HashMap, HashSet};
@@ -86,6 +92,9 @@ pub fn compile(
     config: &Arc<Config>,
     options: &Options<'_>,
 ) -> Result<(Plan, Vec<Diagnostic>), Vec<Diagnostic>> {
+    let original = options;
+    let world = default_path::Rebased::new(options.world, config, &default_path::shared_place(config));
+    let options = &Options { world: &world, ..*options };
     let mut compiler = Compiler {
         findings: supported::check(config),
         binds: bind::stats_sockets(&config.global, options.previous),
@@ -115,7 +124,7 @@ pub fn compile(
         let id = compiler.ids.of(proxy.id);
         if !proxy.disabled {
             let reach = reach.get(proxy.name.as_str()).copied().unwrap_or_default();
-            compiler.proxy(config, proxy, (id, reach), options);
+            compiler.proxy(config, proxy, (id, reach), original);
         }
     }
     if compiler.unresolved {
@@ -130,6 +139,7 @@ pub fn compile(
     }
     compiler.findings.extend(tls::remarks(&compiler.store));
     compiler.store.plan_updates();
+    let http_client = compiler.http_client(config, options);
     let follows = compiler.link(config);
     let (variables, found) = Variables::compile(config);
     compiler.findings.extend(found);
@@ -189,6 +199,7 @@ pub fn compile(
         references: references.finish(),
         store,
         acmes,
+        http_client,
         resolvers,
         rings,
         caches,
@@ -225,7 +236,7 @@ pub fn compile(
     if options.previous.is_none() {
         registry::settle(&plan);
     }
-    findings.extend(saved::counters(&plan, options));
+    findings.extend(saved::counters(&plan, original));
     Ok((plan, findings))
 }
 
@@ -333,6 +344,16 @@ impl Compiler {
         sections
     }
 
+    /// Compiles the settings for lb's own requests.
+    fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
+        let mut context = Context::new(config, None);
+        context.read = Some(options.world);
+        context.store = Arc::clone(&self.store);
+        let settings = http_client::settings(&self.resolvers, self.store.updates.uses_https(), &mut context);
+        self.findings.append(&mut context.diagnostics);
+        Arc::new(settings)
+    }
+
     /// Compiles the servers of rings.
     fn outlets(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<Outlet>> {
         let mut context = Context::new(config, None);
@@ -393,6 +414,10 @@ impl Compiler {
         (id, reach): (u32, u64),
         options: &Options<'_>,
     ) {
+        // As in HAProxy, `default-path` does not apply to state files.
+        let state_files = options.world;
+        let world = default_path::Rebased::new(options.world, config, &proxy.place);
+        let options = &Options { world: &world, ..*options };
         let mut context = Context::new(config, Some(proxy));
         context.read = Some(options.world);
         context.store = Arc::clone(&self.store);
@@ -404,7 +429,7 @@ impl Compiler {
         context.cases.clone_from(&self.cases);
         context.caches.clone_from(&self.caches);
         context.references = Arc::clone(&self.references);
-        let (states, wrong) = saved::load(config, proxy, &mut self.states, options.world);
+        let (states, wrong) = saved::load(config, proxy, &mut self.states, state_files);
         context.states = states.cloned().unwrap_or_default();
         if let Some((severity, message)) = wrong {
             context.diagnostics.push(Diagnostic { severity, place: None, span: None, message, help: None });

@@ -1,11 +1,10 @@
 //! `filter opentelemetry` lines of a proxy, with the files that say where spans go.
 
 use super::Context;
-use super::tls::session;
 use crate::log::{Identity, Logger, resolve};
 use crate::otel::Filter;
 use crate::otel::setup::{self, Exporter, Setup};
-use crate::tls::{Connector, Names, Spoken};
+use crate::tls::Connector;
 use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::{self, Mode, Otel, OtelOther, Place, Proxy};
 use std::sync::Arc;
@@ -81,12 +80,8 @@ fn connector(setup: &Setup, line: &Otel, context: &mut Context<'_>) -> Option<Op
     if !http.url.starts_with("https:") {
         return Some(None);
     }
-    let mut others = vec![("verify", vec![if http.trusts { "none" } else { "required" }.to_owned()])];
-    if !http.trusts {
-        others.push(("ca-file", vec![http.authority.clone().unwrap_or_else(|| "@system-ca".into())]));
-    }
-    let server = model::ServerLine { ssl: true, others, ..model::ServerLine::blank(line.place.clone()) };
-    let made = session(&server, Names::default(), Spoken { in_traffic: true, in_checks: false }, context);
+    let verify = http.trusts.then_some(false);
+    let made = super::http_client::connector(&line.place, http.authority.as_deref(), verify, context);
     made.map(Some)
         .map_err(|why| context.error(&line.place, format!("'filter opentelemetry' : {}: {why}", http.url)))
         .ok()

@@ -20,7 +20,7 @@ pub(super) fn sections(
     // The parser has said that others are left out.
     for peers in peers::joined(config) {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
-        let bind = peers.bind.clone().or_else(|| own_line(own));
+        let bind = peers.bind.clone().or_else(|| own_line(own, &peers.default_bind));
         let endpoint = bind.as_ref().and_then(|bind| {
             let proxy = model::Proxy { name: peers.name.clone(), ..model::Proxy::default() };
             tls::endpoint(bind, &proxy, options, context)
@@ -48,11 +48,11 @@ pub(super) fn sections(
 }
 
 /// Where a line `peer` of this process has it listen.
-fn own_line(own: &model::Peer) -> Option<Bind> {
+fn own_line(own: &model::Peer, defaults: &model::BindOptions) -> Option<Bind> {
     let address = own.address.clone().filter(|_| own.listens)?;
     Some(Bind {
         addresses: vec![(address, own.name.clone())],
-        options: Default::default(),
+        options: defaults.clone(),
         place: own.place.clone(),
     })
 }

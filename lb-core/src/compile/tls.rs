@@ -114,6 +114,7 @@ pub(super) fn connector(
         said: name.transpose()?,
         host: if speaks_http.in_traffic && asks { host(line, context) } else { None },
         checked: checked_host(&proxy.checks.kind),
+        omits_ip_sni: false,
     };
     session(line, names, speaks_http, context).map(Some)
 }

@@ -3,14 +3,23 @@
 use crate::exchange::Exchange;
 use crate::proxy_protocol::{self, tlv};
 use crate::server::Server;
+use crate::tls::{Facts, certificate};
+use haproxy_cfg_parser::model::ServerLine;
+use openssl::nid::Nid;
 
 /// The header that a connection to `server` begins with; empty where it takes none.
 pub fn introduction(server: &Server, exchange: &Exchange) -> Vec<u8> {
     let mut header = Vec::new();
     if let Some(style) = server.introduces {
         let addresses = exchange.src().zip(exchange.dst());
+        let tls = exchange.session.tls.as_deref();
+        let details = tls.filter(|_| style.ssl).map(|tls| tls_details(tls, &server.config));
         let value = |kind| match kind {
-            tlv::AUTHORITY => exchange.session.proxied.as_ref()?.tlv(kind),
+            tlv::AUTHORITY => {
+                let proxied = exchange.session.proxied.as_ref().and_then(|proxied| proxied.tlv(kind));
+                proxied.or_else(|| Some(tls?.server_name.as_ref()?.as_bytes()))
+            }
+            tlv::SSL => details.as_deref(),
             tlv::UNIQUE_ID => crate::log::unique_id(exchange),
             _ => None,
         };
@@ -19,6 +28,44 @@ pub fn introduction(server: &Server, exchange: &Exchange) -> Vec<u8> {
         proxy_protocol::write(style, addresses, value, &further, &mut header);
     }
     header
+}
+
+/// Builds the value of the SSL TLV (PROXY protocol specification, 2.2.6).
+fn tls_details(tls: &Facts, line: &ServerLine) -> Vec<u8> {
+    const CLIENT_SSL: u8 = 0x01;
+    const CERT_ON_CONNECTION: u8 = 0x02;
+    const CERT_IN_SESSION: u8 = 0x04;
+    let has_option = |wanted: &str| {
+        let lists =
+            line.others.iter().filter(|(name, _)| *name == "proxy-v2-options").flat_map(|(_, words)| words);
+        lists.flat_map(|list| list.split(',')).any(|option| option == wanted)
+    };
+    let wants_cn =
+        has_option("cert-cn") || line.others.iter().any(|(name, _)| *name == "send-proxy-v2-ssl-cn");
+    let (flags, verify) = match (&tls.peer, tls.resumed) {
+        (None, _) => (CLIENT_SSL, 1),
+        (Some(_), true) => (CLIENT_SSL | CERT_IN_SESSION, tls.verified),
+        (Some(_), false) => (CLIENT_SSL | CERT_IN_SESSION | CERT_ON_CONNECTION, tls.verified),
+    };
+    let common_name =
+        || certificate::entry(tls.peer.as_ref()?.subject_name().entries_by_nid(Nid::COMMONNAME).next()?);
+    let fields = [
+        (0x21, Some(tls.version.to_owned())),
+        (0x22, wants_cn.then(common_name).flatten().map(|(_, name)| name)),
+        (0x25, tls.own.as_ref().filter(|_| has_option("cert-key")).and_then(certificate::key)),
+        (0x24, tls.own.as_ref().filter(|_| has_option("cert-sig")).and_then(certificate::signed_by)),
+        (0x23, has_option("ssl-cipher").then(|| tls.cipher.to_owned())),
+    ];
+    let mut details = [&[flags][..], &verify.to_be_bytes()].concat();
+    for (kind, value) in fields {
+        // An overlong value is left out, because a truncated name could be another client's.
+        if let Some((length, value)) = value.and_then(|value| Some((u8::try_from(value.len()).ok()?, value)))
+        {
+            details.extend([kind, 0, length]);
+            details.extend(value.bytes());
+        }
+    }
+    details
 }
 
 /// The name of a connection to `server` that was opened for an exchange: by its PROXY header, where it comes from and leads to, and what

@@ -1,13 +1,21 @@
 //! Servers from Consul: those instances of a service whose checks pass, by queries that wait for a change
 //! (its HTTP API, "List Service Instances for Service" and "Blocking Queries").
 
-use super::{Found, plain};
-use crate::web::{self, Request};
+use super::{Discovery, Found, MAX_RESPONSE, plain};
+use crate::http_client::{self, Request};
 use serde::Deserialize;
+use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+use tokio::task::JoinSet;
 
 /// How long Consul may wait for a change before it answers, in seconds. It adds a sixteenth.
 const WAIT: u32 = 20;
+/// Time allowed for resolving all host names of one response.
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
+/// Limit on concurrent lookups, below the size of the resolver's queue.
+const MAX_LOOKUPS: usize = 256;
+const MAX_WEIGHT: u64 = 256;
 
 /// A service that is followed.
 pub(super) struct Service {
@@ -15,6 +23,10 @@ pub(super) struct Service {
     token: Option<String>,
     /// Where its last answer was in Consul's history; 0: the next one comes at once.
     index: u64,
+    /// The last known address of each host name in the current response.
+    hosts: HashMap<String, IpAddr>,
+    /// The servers of the last response that ACLs did not filter.
+    complete: Vec<Found>,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +51,8 @@ struct Entry {
     /// Empty: the node's.
     #[serde(default)]
     address: String,
+    /// Absent for a service that is registered without one.
+    #[serde(default)]
     port: u16,
     weights: Option<Weights>,
 }
@@ -52,47 +66,106 @@ struct Weights {
 impl Service {
     pub(super) fn new(url: &str, service: &str, token: Option<&str>) -> Self {
         let url = format!("{url}/v1/health/service/{service}?passing");
-        Self { url, token: token.map(str::to_owned), index: 0 }
+        Self { url, token: token.map(str::to_owned), index: 0, hosts: HashMap::new(), complete: Vec::new() }
     }
 
     /// What Consul has, once it has something else or 20 seconds are over.
     ///
     /// # Errors
     /// Why there is no answer, or none that can be used.
-    pub(super) async fn next(&mut self) -> Result<Vec<Found>, String> {
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
         let url = match self.index {
             0 => self.url.clone(),
             index => format!("{}&index={index}&wait={WAIT}s", self.url),
         };
         let headers: Vec<_> = self.token.iter().map(|token| ("X-Consul-Token", token.as_str())).collect();
         let before = std::mem::take(&mut self.index);
-        let answer = web::ask_with(&Request { headers: &headers, ..Request::get(&url) }).await?;
+        let connector = discovery.connector.load_full();
+        let request = Request { headers: &headers, connector: connector.as_deref(), ..Request::get(&url) };
+        let answer = request.send(MAX_RESPONSE).await?;
         if answer.status != 200 {
             return Err(format!("{}: status {}", self.url, answer.status));
         }
-        let found = read(&answer.body).map_err(|why| format!("{}: {why}", self.url))?;
+        let instances: Vec<Instance> =
+            serde_json::from_slice(&answer.body).map_err(|why| format!("{}: {why}", self.url))?;
+        let is_filtered = answer.header("x-consul-results-filtered-by-acls") == Some("true");
+        if is_filtered && instances.is_empty() {
+            return Err(format!("{}: the token may not read any instance", self.url));
+        }
+        self.resolve(&instances).await;
+        let (mut found, mut warning) = servers(&instances, &self.hosts);
+        if is_filtered {
+            // A hidden instance has not gone away.
+            let visible: HashSet<String> = found.iter().map(|one| one.name.clone()).collect();
+            found.extend(self.complete.iter().filter(|one| !visible.contains(&one.name)).cloned());
+            warning = Some("the token may not read all instances; hidden servers stay as they are".into());
+        } else {
+            self.complete.clone_from(&found);
+        }
+        discovery.warn_once(warning);
         let index = answer.header("x-consul-index").and_then(|text| text.parse().ok()).unwrap_or(0);
         // One that goes back is of another history.
         self.index = if index < before { 0 } else { index };
         Ok(found)
     }
+
+    /// Resolves the host names of `instances`. A name that fails keeps its previous address.
+    async fn resolve(&mut self, instances: &[Instance]) {
+        let names: HashSet<&str> =
+            instances.iter().map(Instance::host).filter(|host| host.parse::<IpAddr>().is_err()).collect();
+        self.hosts.retain(|name, _| names.contains(name.as_str()));
+        let (mut names, mut lookups) = (names.into_iter().map(str::to_owned), JoinSet::new());
+        let resolve_all = async {
+            loop {
+                for name in names.by_ref().take(MAX_LOOKUPS - lookups.len()) {
+                    lookups.spawn_local(async move { (http_client::resolve(&name).await, name) });
+                }
+                let Some(Ok((addresses, name))) = lookups.join_next().await else { return };
+                if let Some(first) = addresses
+                    .first()
+                    .filter(|_| self.hosts.get(&name).is_none_or(|ip| !addresses.contains(ip)))
+                {
+                    self.hosts.insert(name, *first);
+                }
+            }
+        };
+        // Unfinished lookups are repeated with the next response.
+        let _ = tokio::time::timeout(RESOLVE_TIMEOUT, resolve_all).await;
+    }
 }
 
-fn read(body: &[u8]) -> Result<Vec<Found>, String> {
-    let all: Vec<Instance> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let found = |Instance { node, service }| {
-        let address = if service.address.is_empty() { &node.address } else { &service.address };
-        let ip: IpAddr =
-            address.parse().map_err(|_| format!("'{address}' of {} is no IP address", service.id))?;
-        // An id is unique on its node alone.
-        let name = format!("{}.{}", node.node, service.id);
-        Ok(Found {
-            name: plain(&name),
-            address: SocketAddr::new(ip, service.port),
-            weight: service.weights.map(|weights| weights.passing.min(256)),
-        })
-    };
-    all.into_iter().map(found).collect()
+impl Instance {
+    fn host(&self) -> &str {
+        if self.service.address.is_empty() { &self.node.address } else { &self.service.address }
+    }
+
+    fn weight(&self) -> Option<u64> {
+        self.service.weights.as_ref().map(|weights| weights.passing.into())
+    }
+}
+
+/// Converts instances to servers. Also returns a warning if any had to be skipped.
+fn servers(instances: &[Instance], hosts: &HashMap<String, IpAddr>) -> (Vec<Found>, Option<String>) {
+    let heaviest = instances.iter().filter_map(Instance::weight).max().unwrap_or(0).max(MAX_WEIGHT);
+    let scale = |weight: u64| ((weight * MAX_WEIGHT + heaviest / 2) / heaviest).max(weight.min(1)) as u32;
+    let (mut found, mut warning) = (Vec::new(), None);
+    for instance in instances {
+        // A service id is only unique on its node.
+        let name = plain(&format!("{}.{}", instance.node.node, instance.service.id));
+        let ip = instance.host().parse().ok().or_else(|| hosts.get(instance.host()).copied());
+        match (ip, instance.service.port) {
+            (_, 0) => warning = Some(format!("skipping '{name}', which has no port")),
+            (None, _) => {
+                warning = Some(format!("skipping '{name}': cannot resolve '{}'", plain(instance.host())))
+            }
+            (Some(ip), port) => found.push(Found {
+                name,
+                address: SocketAddr::new(ip, port),
+                weight: instance.weight().map(scale),
+            }),
+        }
+    }
+    (found, warning)
 }
 
 #[cfg(test)]
@@ -101,16 +174,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn instances_are_servers() {
+    fn converts_instances_to_servers() {
         let body = br#"[{"Node":{"ID":"x","Node":"n1","Address":"127.0.0.2","Meta":{}},
-            "Service":{"ID":"web/1","Service":"web","Tags":[],"Address":"","Port":80,"Weights":{"Passing":3,"Warning":1}},"Checks":[]},
-            {"Node":{"Node":"n2","Address":"127.0.0.3"},"Service":{"ID":"web","Address":"::1","Port":81}}]"#;
-        let all = read(body).unwrap();
-        let all: Vec<_> = all.iter().map(|one| (&*one.name, one.address.to_string(), one.weight)).collect();
-        assert_eq!(all, [("n1.web_1", "127.0.0.2:80".into(), Some(3)), ("n2.web", "[::1]:81".into(), None)]);
-        assert!(
-            read(br#"[{"Node":{"Node":"n","Address":"a.test"},"Service":{"ID":"w","Port":1}}]"#).is_err()
+            "Service":{"ID":"web/1","Address":"","Port":80,"Weights":{"Passing":9000,"Warning":1}},"Checks":[]},
+            {"Node":{"Node":"n2","Address":"127.0.0.3"},"Service":{"ID":"web","Address":"::1","Port":81}},
+            {"Node":{"Node":"n3","Address":"a.test"},"Service":{"ID":"w","Port":1,"Weights":{"Passing":1000}}},
+            {"Node":{"Node":"n4","Address":"b.test"},"Service":{"ID":"w","Port":1}},
+            {"Node":{"Node":"n5","Address":"127.0.0.5"},"Service":{"ID":"w"}}]"#;
+        let instances: Vec<Instance> = serde_json::from_slice(body).unwrap();
+        let (all, warning) = servers(&instances, &[("a.test".into(), [127, 0, 0, 4].into())].into());
+        let all: Vec<_> =
+            all.iter().map(|one| format!("{} {} {:?}", one.name, one.address, one.weight)).collect();
+        assert_eq!(
+            all,
+            ["n1.web_1 127.0.0.2:80 Some(256)", "n2.web [::1]:81 None", "n3.w 127.0.0.4:1 Some(28)"]
         );
-        assert!(read(b"rpc error").is_err());
+        assert!(warning.unwrap().contains("n5.w"));
     }
 }

@@ -1,8 +1,8 @@
 //! Servers from Docker: containers that run and have a label (Docker's HTTP interface, "List containers"). It is asked every
 //! other second, on its socket.
 
-use super::{Found, plain};
-use crate::web::{self, Request};
+use super::{Discovery, Found, MAX_RESPONSE, plain};
+use crate::http_client::{Request, encode_query};
 use haproxy_cfg_parser::model::Docker;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -24,6 +24,9 @@ pub(super) struct Containers {
 struct Container {
     id: String,
     names: Vec<String>,
+    /// For example `Up 3 minutes (unhealthy)`.
+    #[serde(default)]
+    status: String,
     network_settings: Networks,
 }
 
@@ -42,7 +45,7 @@ struct Network {
 impl Containers {
     pub(super) fn new(line: &Docker) -> Self {
         let filters = serde_json::json!({"label": [line.label], "status": ["running"]}).to_string();
-        let url = format!("http://docker/containers/json?filters={}", encoded(&filters));
+        let url = format!("http://docker/containers/json?filters={}", encode_query(&filters));
         Self { line: line.clone(), url, last: None }
     }
 
@@ -50,19 +53,21 @@ impl Containers {
     ///
     /// # Errors
     /// Why there is no answer, or none that can be used.
-    pub(super) async fn next(&mut self) -> Result<Vec<Found>, String> {
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
         loop {
             let socket = &*self.line.socket;
             let request = Request { socket: Some(socket), ..Request::get(&self.url) };
             let told = |why: String| format!("docker at {socket}: {why}");
-            let answer = web::ask_with(&request).await.map_err(told)?;
+            // After a failure the next result is returned even if it is unchanged.
+            let previous = self.last.take();
+            let answer = request.send(MAX_RESPONSE).await.map_err(told)?;
             if answer.status != 200 {
-                self.last = None;
                 return Err(told(format!("status {}", answer.status)));
             }
-            let there = read(&answer.body, &self.line).map_err(told)?;
-            if self.last.as_ref() != Some(&there) {
-                self.last = Some(there.clone());
+            let (there, warning) = read(&answer.body, &self.line).map_err(told)?;
+            discovery.warn_once(warning);
+            self.last = Some(there.clone());
+            if self.last != previous {
                 return Ok(there);
             }
             tokio::time::sleep(PAUSE).await;
@@ -70,32 +75,32 @@ impl Containers {
     }
 }
 
-/// Text in a URL's query.
-fn encoded(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
-}
-
-fn read(body: &[u8], line: &Docker) -> Result<Vec<Found>, String> {
+/// Returns the usable containers, and a warning if the choice of network is ambiguous.
+fn read(body: &[u8], line: &Docker) -> Result<(Vec<Found>, Option<String>), String> {
     let all: Vec<Container> = serde_json::from_slice(body).map_err(|error| error.to_string())?;
-    let mut there = Vec::new();
+    let (mut there, mut warning) = (Vec::new(), None);
     for container in all {
+        if ["(unhealthy)", "(health: starting)"].iter().any(|health| container.status.ends_with(health)) {
+            continue;
+        }
         let name = container.names.first().map_or(&*container.id, |name| name.trim_start_matches('/'));
         let networks = container.network_settings.networks;
         let wanted = |known: &&String| line.network.as_ref().is_none_or(|name| name == *known);
         let addresses =
             networks.iter().filter(|(known, _)| wanted(known)).map(|(_, network)| &network.address);
-        // One that is starting has none yet.
-        let Some(ip) = addresses.filter_map(|address| address.parse::<IpAddr>().ok()).next() else {
-            continue;
-        };
+        let mut addresses = addresses.filter_map(|address| address.parse::<IpAddr>().ok());
+        // A container that is starting has no address yet.
+        let Some(ip) = addresses.next() else { continue };
+        if addresses.next().is_some() {
+            warning = Some(
+                "a container is in several networks and the first by name is used; choose one with 'network'"
+                    .into(),
+            );
+        }
         there.push(Found { name: plain(name), address: SocketAddr::new(ip, line.port), weight: None });
     }
     there.sort_by(|one, other| one.name.cmp(&other.name));
-    Ok(there)
+    Ok((there, warning))
 }
 
 #[cfg(test)]
@@ -107,6 +112,7 @@ mod tests {
     fn containers_are_servers() {
         let body = br#"[{"Id":"f1","Names":["/web-2"],"Labels":{"app":"web"},"State":"running","NetworkSettings":{"Networks":
             {"bridge":{"IPAddress":"127.0.0.2"},"inner":{"IPAddress":"127.0.0.9"}}}},
+            {"Id":"f3","Names":["/sick"],"Status":"Up 1 second (unhealthy)","NetworkSettings":{"Networks":{"bridge":{"IPAddress":"127.0.0.3"}}}},
             {"Id":"f2","Names":["/web-1"],"NetworkSettings":{"Networks":{"bridge":{"IPAddress":""}}}}]"#;
         let line = |network: Option<&str>| Docker {
             socket: "s".into(),
@@ -115,11 +121,19 @@ mod tests {
             network: network.map(str::to_owned),
         };
         let addresses = |network| {
-            read(body, &line(network)).unwrap().iter().map(|one| one.address.to_string()).collect::<Vec<_>>()
+            read(body, &line(network))
+                .unwrap()
+                .0
+                .iter()
+                .map(|one| one.address.to_string())
+                .collect::<Vec<_>>()
         };
         assert_eq!(addresses(None), ["127.0.0.2:80"]);
         assert_eq!(addresses(Some("inner")), ["127.0.0.9:80"]);
         assert!(addresses(Some("absent")).is_empty());
-        assert_eq!(encoded("{\"a\":[\"b=c\"]}"), "%7B%22a%22%3A%5B%22b%3Dc%22%5D%7D");
+        assert!(
+            read(body, &line(None)).unwrap().1.is_some()
+                && read(body, &line(Some("inner"))).unwrap().1.is_none()
+        );
     }
 }

@@ -1,29 +1,24 @@
 //! Servers from a file: a line for each, `NAME IP:PORT [weight N]`. It is read again when it has changed.
 
 use super::Found;
+use crate::privileged;
 use std::collections::HashSet;
-use std::fs::{self, File};
-use std::io::Read;
-use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
+use xxhash_rust::xxh3::xxh3_128;
 
 /// How often the file is looked at.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The largest file, in bytes.
-const LONGEST: u64 = 1 << 20;
-
-/// What tells that a file is another: its number, its size, and when it was written.
-type Stamp = (u64, u64, i64, i64);
 
 /// A file that is watched.
 pub(super) struct Watched {
     path: String,
-    stamp: Option<Stamp>,
+    /// Hash of the content that was read last.
+    digest: Option<u128>,
 }
 
 impl Watched {
     pub(super) fn new(path: &str) -> Self {
-        Self { path: path.to_owned(), stamp: None }
+        Self { path: path.to_owned(), digest: None }
     }
 
     /// What it says, once it says something else.
@@ -32,37 +27,27 @@ impl Watched {
     /// The file cannot be read, or what is wrong in it.
     pub(super) async fn next(&mut self) -> Result<Vec<Found>, String> {
         loop {
-            let (path, last) = (self.path.clone(), self.stamp);
-            // A file may be on a disk that does not answer.
-            let looked = tokio::task::spawn_blocking(move || look(&path, last)).await;
-            match looked.map_err(|error| error.to_string())? {
-                Ok(None) => tokio::time::sleep(PAUSE).await,
-                Ok(Some((stamp, text))) => {
-                    self.stamp = Some(stamp);
-                    return read(&text).map_err(|why| format!("{}: {why}", self.path));
-                }
-                Err(error) => {
-                    self.stamp = None;
-                    return Err(format!("{}: {error}", self.path));
-                }
+            let previous = self.digest.take();
+            let content =
+                privileged::read(&self.path).await.map_err(|error| format!("{}: {error}", self.path))?;
+            self.digest = Some(xxh3_128(&content));
+            if self.digest != previous {
+                return decode(&content)
+                    .and_then(|text| read(&text))
+                    .map_err(|why| format!("{}: {why}", self.path));
             }
+            tokio::time::sleep(PAUSE).await;
         }
     }
 }
 
-/// The text of a file that is another than at the last look.
-fn look(path: &str, last: Option<Stamp>) -> std::io::Result<Option<(Stamp, String)>> {
-    let stamp = |meta: &fs::Metadata| (meta.ino(), meta.size(), meta.mtime(), meta.mtime_nsec());
-    if last == Some(stamp(&fs::metadata(path)?)) {
-        return Ok(None);
+/// Removes a byte order mark and normalises line ends. Comments may be in any 8-bit encoding.
+fn decode(content: &[u8]) -> Result<String, String> {
+    if content.starts_with(b"\xff\xfe") || content.starts_with(b"\xfe\xff") {
+        return Err("the file is in UTF-16; save it as UTF-8".into());
     }
-    let file = File::open(path)?;
-    let stamp = stamp(&file.metadata()?);
-    let mut text = String::new();
-    if file.take(LONGEST + 1).read_to_string(&mut text)? as u64 > LONGEST {
-        return Err(std::io::Error::other("it is larger than a megabyte"));
-    }
-    Ok(Some((stamp, text)))
+    let content = content.strip_prefix(b"\xef\xbb\xbf").unwrap_or(content);
+    Ok(String::from_utf8_lossy(content).replace("\r\n", "\n").replace('\r', "\n"))
 }
 
 /// # Errors
@@ -96,6 +81,14 @@ fn read(text: &str) -> Result<Vec<Found>, String> {
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+
+    #[test]
+    fn reads_files_as_editors_save_them() {
+        let all =
+            read(&decode(b"\xef\xbb\xbfa 127.0.0.1:1 # caf\xe9\rb 127.0.0.1:2\r\nc 127.0.0.1:3").unwrap());
+        assert_eq!(all.unwrap().iter().map(|found| &*found.name).collect::<Vec<_>>(), ["a", "b", "c"]);
+        assert!(decode(b"\xff\xfea\0").unwrap_err().contains("UTF-16"));
+    }
 
     #[test]
     fn lines_are_servers() {

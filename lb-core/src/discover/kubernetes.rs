@@ -1,30 +1,38 @@
 //! Servers from Kubernetes: the ready endpoints of a service, by its EndpointSlices, which are listed once and then watched
 //! (its API concepts, "Efficient detection of changes").
 
-use super::{Found, plain};
-use crate::tls::Connector;
-use crate::web::{self, Lines, Request};
+use super::{Discovery, Found, MAX_RESPONSE, plain};
+use crate::http_client::{Lines, Request, encode_query};
+use crate::privileged;
 use haproxy_cfg_parser::model::Kubernetes;
 use serde::Deserialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::{Instant, sleep_until, timeout};
 
-/// How long a watch lasts, in seconds; the next one goes on where it ended.
-const WATCH: u64 = 240;
-/// How long nothing may come: more than a watch lasts.
-const SILENCE: Duration = Duration::from_secs(WATCH + 30);
+/// Duration of one watch in seconds. The next one resumes at the last resource version.
+const WATCH_SECONDS: u64 = 30;
+/// A watch that is silent for longer than its duration belongs to a dead server.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 10);
+/// Initial and maximum interval between the starts of watches that end early.
+const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
+/// Events are applied together until the stream pauses this long, or the batch is that old.
+const BATCH: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
+/// EndpointSlices per page of a list.
+const PAGE_SIZE: usize = 100;
+const MAX_SLICES: usize = 10_000;
 
 /// A service that is followed.
 pub(super) struct Slices {
     line: Kubernetes,
-    connector: Option<Arc<Connector>>,
     url: String,
     /// Where the cluster's history was when it was last heard; none: all is listed anew.
     version: Option<String>,
     slices: BTreeMap<String, Slice>,
     watch: Option<Lines>,
+    /// Start of the last watch, and the minimum interval until the next one.
+    last_watch: Option<(Instant, Duration)>,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +47,8 @@ struct List {
 struct Metadata {
     name: String,
     resource_version: String,
+    /// Token for the next page of a list.
+    r#continue: String,
 }
 
 #[derive(Deserialize, Default)]
@@ -75,6 +85,7 @@ struct Target {
 struct Port {
     name: Option<String>,
     port: Option<u16>,
+    protocol: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -85,93 +96,135 @@ struct Event {
 }
 
 impl Slices {
-    pub(super) fn new(line: &Kubernetes, connector: Option<Arc<Connector>>) -> Self {
+    pub(super) fn new(line: &Kubernetes) -> Self {
         let Kubernetes { url, namespace, service, .. } = line;
         let url = format!(
             "{url}/apis/discovery.k8s.io/v1/namespaces/{namespace}/endpointslices\
              ?labelSelector=kubernetes.io%2Fservice-name%3D{service}"
         );
-        Self { line: line.clone(), connector, url, version: None, slices: BTreeMap::new(), watch: None }
+        Self {
+            line: line.clone(),
+            url,
+            version: None,
+            slices: BTreeMap::new(),
+            watch: None,
+            last_watch: None,
+        }
     }
 
     /// What is ready, after each change.
     ///
     /// # Errors
     /// Why there is no answer, or none that can be used.
-    pub(super) async fn next(&mut self) -> Result<Vec<Found>, String> {
-        let heard = self.hear().await;
-        if heard.is_err() {
-            // What happened meanwhile is not known.
+    pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
+        if let Err(why) = self.await_change(discovery).await {
+            // Events may have been missed, so the next call lists again.
             (self.version, self.watch) = (None, None);
+            return Err(format!("{}: {why}", self.url));
         }
-        heard.map_err(|why| format!("{}: {why}", self.url))?;
-        Ok(found(self.slices.values(), self.line.port.as_deref()))
+        found(self.slices.values(), self.line.port.as_deref())
     }
 
-    async fn hear(&mut self) -> Result<(), String> {
-        loop {
-            let Some(version) = self.version.clone() else { return self.list().await };
-            let watch = match &mut self.watch {
-                Some(watch) => watch,
-                None => {
-                    let more = format!(
-                        "&watch=1&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={WATCH}"
-                    );
-                    let (url, token) = (format!("{}{more}", self.url), self.token().await?);
-                    let headers = headers(&token);
-                    let request = Request {
-                        headers: &headers,
-                        connector: self.connector.as_deref(),
-                        ..Request::get(&url)
-                    };
-                    self.watch.insert(Lines::open(&request).await?)
+    /// Updates the slices from a list or from one batch of events.
+    async fn await_change(&mut self, discovery: &Discovery) -> Result<(), String> {
+        let mut batch_start: Option<Instant> = None;
+        while batch_start.is_none_or(|start| start.elapsed() < BATCH.1) {
+            let Some(watch) = &mut self.watch else {
+                match self.version.clone() {
+                    _ if batch_start.is_some() => break,
+                    Some(version) => self.open_watch(&version, discovery).await?,
+                    None => return self.list(discovery).await,
                 }
-            };
-            let Some(line) = watch.next(SILENCE).await? else {
-                self.watch = None;
                 continue;
             };
-            let event: Event = serde_json::from_slice(&line).map_err(|error| error.to_string())?;
-            if event.kind == "ERROR" {
-                // Most likely the history does not go back that far any more (410).
-                (self.version, self.watch) = (None, None);
-                continue;
+            match timeout(if batch_start.is_some() { BATCH.0 } else { IDLE_TIMEOUT }, watch.next()).await {
+                Ok(line) => match line? {
+                    Some(line) if self.apply(&line)? => drop(batch_start.get_or_insert_with(Instant::now)),
+                    Some(_) => {}
+                    None => self.watch = None,
+                },
+                Err(_) if batch_start.is_some() => break,
+                Err(_) => return Err("the watch timed out".into()),
             }
-            let slice: Slice = serde_json::from_value(event.object).map_err(|error| error.to_string())?;
-            self.version = Some(slice.metadata.resource_version.clone());
-            match &*event.kind {
-                "ADDED" | "MODIFIED" => drop(self.slices.insert(slice.metadata.name.clone(), slice)),
-                "DELETED" => drop(self.slices.remove(&slice.metadata.name)),
-                // A bookmark only says where the history is.
-                _ => continue,
-            }
-            return Ok(());
         }
-    }
-
-    async fn list(&mut self) -> Result<(), String> {
-        let token = self.token().await?;
-        let headers = headers(&token);
-        let request =
-            Request { headers: &headers, connector: self.connector.as_deref(), ..Request::get(&self.url) };
-        let answer = web::ask_with(&request).await?;
-        if answer.status != 200 {
-            return Err(format!("status {}", answer.status));
-        }
-        let list: List = serde_json::from_slice(&answer.body).map_err(|error| error.to_string())?;
-        self.slices = list.items.into_iter().map(|slice| (slice.metadata.name.clone(), slice)).collect();
-        self.version = Some(list.metadata.resource_version);
         Ok(())
     }
 
-    /// What proves who asks. Kubernetes changes the file now and then.
+    async fn open_watch(&mut self, version: &str, discovery: &Discovery) -> Result<(), String> {
+        let mut interval = BACK_OFF.0;
+        if let Some((start, previous)) = self.last_watch.filter(|(start, _)| start.elapsed() < BACK_OFF.1) {
+            sleep_until(start + previous).await;
+            interval = (previous * 2).min(BACK_OFF.1);
+        }
+        self.last_watch = Some((Instant::now(), interval));
+        let (url, version) = (&self.url, encode_query(version));
+        let url = format!(
+            "{url}&watch=1&allowWatchBookmarks=true&resourceVersion={version}&timeoutSeconds={WATCH_SECONDS}"
+        );
+        let (token, connector) = (self.token().await?, discovery.connector.load_full());
+        let request =
+            Request { headers: &headers(&token), connector: connector.as_deref(), ..Request::get(&url) };
+        self.watch = Some(request.stream_lines(MAX_RESPONSE).await?);
+        Ok(())
+    }
+
+    /// Applies one watch event. Returns whether a slice has changed.
+    fn apply(&mut self, line: &[u8]) -> Result<bool, String> {
+        let event: Event = serde_json::from_slice(line).map_err(|error| error.to_string())?;
+        if event.kind == "ERROR" {
+            // Usually 410 Gone: the resource version has been compacted.
+            (self.version, self.watch) = (None, None);
+            return Ok(false);
+        }
+        let slice: Slice = serde_json::from_value(event.object).map_err(|error| error.to_string())?;
+        self.version = Some(slice.metadata.resource_version.clone());
+        match &*event.kind {
+            "ADDED" | "MODIFIED" => self.insert(slice)?,
+            "DELETED" => drop(self.slices.remove(&slice.metadata.name)),
+            // A bookmark only advances the resource version.
+            _ => return Ok(false),
+        }
+        Ok(true)
+    }
+
+    fn insert(&mut self, slice: Slice) -> Result<(), String> {
+        self.slices.insert(slice.metadata.name.clone(), slice);
+        if self.slices.len() > MAX_SLICES {
+            Err(format!("more than {MAX_SLICES} EndpointSlices"))
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn list(&mut self, discovery: &Discovery) -> Result<(), String> {
+        let (token, connector) = (self.token().await?, discovery.connector.load_full());
+        let mut page = String::new();
+        self.slices.clear();
+        for _ in 0..MAX_SLICES {
+            let url = format!("{}&limit={PAGE_SIZE}{page}", self.url);
+            let request =
+                Request { headers: &headers(&token), connector: connector.as_deref(), ..Request::get(&url) };
+            let response = request.send(MAX_RESPONSE).await?;
+            if response.status != 200 {
+                return Err(format!("status {}", response.status));
+            }
+            let list: List = serde_json::from_slice(&response.body).map_err(|error| error.to_string())?;
+            list.items.into_iter().try_for_each(|slice| self.insert(slice))?;
+            if list.metadata.r#continue.is_empty() {
+                self.version = Some(list.metadata.resource_version);
+                return Ok(());
+            }
+            page = format!("&continue={}", encode_query(&list.metadata.r#continue));
+        }
+        Err(format!("more than {MAX_SLICES} pages"))
+    }
+
+    /// Reads the bearer token. It is read for every request because Kubernetes rotates the file.
     async fn token(&self) -> Result<Option<String>, String> {
-        let Some(path) = self.line.token_file.clone() else { return Ok(None) };
-        let read = tokio::task::spawn_blocking(move || {
-            std::fs::read_to_string(&path).map_err(|error| format!("{path}: {error}"))
-        });
-        let text = read.await.map_err(|error| error.to_string())??;
-        let token = text.trim();
+        let Some(path) = &self.line.token_file else { return Ok(None) };
+        let content = privileged::read(path).await.map_err(|error| format!("{path}: {error}"))?;
+        let text = String::from_utf8_lossy(&content);
+        let token = text.trim_start_matches('\u{feff}').trim();
         if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
             return Err("the token's file has no token".into());
         }
@@ -184,11 +237,16 @@ fn headers(token: &Option<String>) -> Vec<(&'static str, &str)> {
 }
 
 /// The ready endpoints: one that has addresses of both kinds counts once, with that of IPv4.
-fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Vec<Found> {
-    let mut all = BTreeMap::new();
+fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Result<Vec<Found>, String> {
+    let (mut all, mut port_names) = (BTreeMap::new(), BTreeSet::new());
     for slice in slices {
-        let ports = slice.ports.iter().flatten();
+        let ports = slice
+            .ports
+            .iter()
+            .flatten()
+            .filter(|known| known.protocol.as_deref().is_none_or(|protocol| protocol == "TCP"));
         let mut ports = ports.filter(|known| port.is_none_or(|name| known.name.as_deref() == Some(name)));
+        port_names.extend(ports.clone().map(|known| plain(known.name.as_deref().unwrap_or_default())));
         let Some(port) = ports.find_map(|known| known.port) else { continue };
         for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.ready != Some(false)) {
             // All addresses of an endpoint lead to the same place.
@@ -207,7 +265,11 @@ fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Vec
             }
         }
     }
-    all.into_values().collect()
+    if port_names.len() > 1 {
+        let names = Vec::from_iter(port_names).join(", ");
+        return Err(format!("the service has several ports ({names}); choose one with 'port'"));
+    }
+    Ok(all.into_values().collect())
 }
 
 #[cfg(test)]
@@ -228,11 +290,11 @@ mod tests {
         )
         .unwrap();
         let all = |port| {
-            let all = found(list.items.iter(), port);
+            let all = found(list.items.iter(), port).unwrap();
             all.into_iter().map(|one| format!("{} {}", one.name, one.address)).collect::<Vec<_>>()
         };
         assert_eq!(all(Some("http")), ["127.0.0.4 127.0.0.4:80", "web-a 127.0.0.2:80"]);
-        assert_eq!(all(None), ["127.0.0.4 127.0.0.4:90", "web-a 127.0.0.2:90"]);
+        assert!(found(list.items.iter(), None).unwrap_err().contains("(admin, http)"));
         assert!(all(Some("absent")).is_empty());
     }
 }

@@ -7,11 +7,17 @@ mod file;
 mod kubernetes;
 pub(crate) mod run;
 
+use crate::process;
 use crate::tls::Connector;
+use arc_swap::ArcSwapOption;
+use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
+
+/// Limit on the size of a response or of a watch event, in bytes.
+const MAX_RESPONSE: usize = 64 << 20;
 
 /// A server as its directory has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,8 +63,12 @@ pub struct Discovery {
     pub(crate) backend: String,
     /// What the file says.
     pub(crate) line: model::Discover,
-    /// How the directory is spoken to by TLS.
-    pub(crate) connector: Option<Arc<Connector>>,
+    /// TLS configuration for an `https` URL.
+    connector: ArcSwapOption<Connector>,
+    /// The TLS configuration of a reload that has not taken effect yet.
+    staged_connector: ArcSwapOption<Connector>,
+    /// The last warning about the source's data, which is not repeated.
+    last_warning: Mutex<String>,
     known: Mutex<BTreeMap<String, (Found, Place)>>,
 }
 
@@ -81,9 +91,31 @@ impl Discovery {
         Self {
             backend: backend.to_owned(),
             line: line.clone(),
-            connector,
+            connector: ArcSwapOption::new(connector),
+            staged_connector: ArcSwapOption::empty(),
+            last_warning: Mutex::default(),
             known: Mutex::new(known.unwrap_or_default()),
         }
+    }
+
+    /// Keeps the CA file that a reload has read, until [`Self::commit_connector`].
+    pub(crate) fn stage_connector(&self, connector: Option<Arc<Connector>>) {
+        self.staged_connector.store(connector);
+    }
+
+    pub(crate) fn commit_connector(&self) {
+        if let Some(connector) = self.staged_connector.swap(None) {
+            self.connector.store(Some(connector));
+        }
+    }
+
+    /// Logs `warning` unless it is the same as the previous one. `None` clears the previous one.
+    fn warn_once(&self, warning: Option<String>) {
+        let mut last = self.last_warning.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(text) = warning.as_ref().filter(|text| **text != *last) {
+            process::tell(Severity::Warning, &format!("backend '{}': discover: {text}.", self.backend));
+        }
+        *last = warning.unwrap_or_default();
     }
 
     /// What has to change so that the backend has what is there now, at most `max`.

@@ -70,18 +70,16 @@ impl Source {
                 Self::Consul(Service::new(url, service, token.as_deref()))
             }
             Directory::Docker(docker) => Self::Docker(Containers::new(docker)),
-            Directory::Kubernetes(service) => {
-                Self::Kubernetes(Box::new(Slices::new(service, line.connector.clone())))
-            }
+            Directory::Kubernetes(service) => Self::Kubernetes(Box::new(Slices::new(service))),
         }
     }
 
-    async fn next(&mut self) -> Result<Vec<Found>, String> {
+    async fn next(&mut self, line: &Discovery) -> Result<Vec<Found>, String> {
         match self {
             Self::File(file) => file.next().await,
-            Self::Consul(service) => service.next().await,
-            Self::Docker(containers) => containers.next().await,
-            Self::Kubernetes(slices) => slices.next().await,
+            Self::Consul(service) => service.next(line).await,
+            Self::Docker(containers) => containers.next(line).await,
+            Self::Kubernetes(slices) => slices.next(line).await,
         }
     }
 }
@@ -123,7 +121,7 @@ async fn follow(line: Arc<Discovery>, make: Maker) {
 
 /// The directory's next answer. Servers that leave are deleted meanwhile.
 async fn answer(source: &mut Source, line: &Arc<Discovery>, make: &Maker) -> Result<Vec<Found>, String> {
-    let mut next = pin!(source.next());
+    let mut next = pin!(source.next(line));
     loop {
         tokio::select! {
             answer = &mut next => return answer,

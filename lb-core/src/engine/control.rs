@@ -156,6 +156,7 @@ impl Thread {
                 watched = Some(plan.generation);
                 self.watch(&plan);
             }
+            crate::http_client::configure(&plan.http_client);
             sections.serve(&plan);
             outlets.serve(&plan);
             traces.serve(&plan);

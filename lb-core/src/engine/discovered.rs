@@ -1,76 +1,86 @@
-//! What a directory says of a backend's servers, made in the plan that runs.
+//! Applies the changes that service discovery reports to the running plan.
 
 use crate::admin::{Change, ServerState, Stage};
-use crate::compile::{Plan, add_found};
+use crate::compile::{Plan, add_discovered, delete_servers};
 use crate::discover::{Discovery, Found, Step};
 use crate::process;
+use crate::proxy::Backend;
+use crate::server::Server;
 use haproxy_cfg_parser::Severity;
+use std::collections::HashMap;
 use std::sync::Arc;
 
-/// The `discover` lines of a plan.
+/// Lists the `discover` lines of a plan.
 pub(super) fn lines(plan: &Plan) -> Vec<Arc<Discovery>> {
     plan.backends.load().iter().flat_map(|backend| backend.discoveries.clone()).collect()
 }
 
-/// Takes these steps, on this node alone: others ask for their own.
+/// Applies `steps` on this node only; every node of a cluster queries the source itself.
 pub(super) fn make(stage: &Stage, line: &Arc<Discovery>, steps: Vec<Step>) {
+    stage.with(|plan| {
+        // A reload may have removed the line.
+        let has_line =
+            |backend: &Arc<Backend>| backend.discoveries.iter().any(|known| Arc::ptr_eq(known, line));
+        if let Some(backend) = plan.backends.find(&line.backend).filter(has_line) {
+            apply(plan, &backend, line, steps);
+        }
+    });
+}
+
+/// Adds and deletes servers in one batch each, because every edit copies the server list.
+fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
+    let additions: Vec<&Found> = steps
+        .iter()
+        .filter_map(|step| if let Step::Add(found) = step { Some(found) } else { None })
+        .collect();
+    let mut added = add_discovered(plan, backend, line, &additions).into_iter();
+    let list = backend.servers.load();
+    let servers: HashMap<&str, &Arc<Server>> =
+        list.iter().map(|server| (server.name.as_str(), server)).collect();
+    let mut deletions = Vec::new();
     for step in steps {
-        // An at a time: a reload may come in between, and finds what is noted.
-        stage.with(|plan| {
-            if !lines(plan).iter().any(|known| Arc::ptr_eq(known, line)) {
-                return;
+        let is_done = match &step {
+            Step::Add(found) => match added.next() {
+                Some(Err(why)) => {
+                    let (backend, name) = (&line.backend, &found.name);
+                    let text =
+                        format!("backend '{backend}': discover: server '{name}' cannot be added: {why}");
+                    process::tell(Severity::Warning, &text);
+                    false
+                }
+                _ => true,
+            },
+            Step::Return(found) | Step::Alter(found) => {
+                servers.get(found.name.as_str()).is_some_and(|server| {
+                    let is_updated = update(plan, server, found).is_ok();
+                    if is_updated && matches!(step, Step::Return(_)) {
+                        server.administer(ServerState::Ready);
+                    }
+                    is_updated
+                })
             }
-            let done = take(plan, line, &step);
-            if let (Err(why), Step::Add(found)) = (&done, &step) {
-                let text = format!(
-                    "backend '{}': discover: server '{}' cannot be added: {why}",
-                    line.backend, found.name
-                );
-                process::tell(Severity::Warning, &text);
+            Step::Leave(name) => {
+                servers.get(name.as_str()).map(|server| server.administer(ServerState::Maint)).is_some()
             }
-            line.note(step, done.is_ok());
-        });
+            Step::Delete(name) => match servers.get(name.as_str()).filter(|server| server.discovered) {
+                Some(server) => {
+                    deletions.push(Arc::clone(server));
+                    continue;
+                }
+                None => true,
+            },
+        };
+        line.note(step, is_done);
+    }
+    for server in delete_servers(plan, backend, &deletions) {
+        line.note(Step::Delete(server.name.clone()), true);
     }
 }
 
-fn take(plan: &Plan, line: &Discovery, step: &Step) -> Result<(), String> {
-    let backend = || line.backend.clone();
-    match step {
-        Step::Add(found) => {
-            add_found(plan, line, found)?;
-            weigh(plan, line, found)
-        }
-        Step::Return(found) => {
-            alter(plan, line, found)?;
-            Change::State { backend: backend(), server: found.name.clone(), state: ServerState::Ready }
-                .apply(plan)
-        }
-        Step::Alter(found) => alter(plan, line, found),
-        Step::Leave(name) => {
-            Change::State { backend: backend(), server: name.clone(), state: ServerState::Maint }.apply(plan)
-        }
-        Step::Delete(name) => {
-            let is_there =
-                plan.backends.find(&line.backend).is_some_and(|backend| backend.servers.find(name).is_some());
-            if !is_there {
-                return Ok(());
-            }
-            Change::DeleteServer { backend: backend(), server: name.clone() }.apply(plan)
-        }
-    }
-}
-
-fn alter(plan: &Plan, line: &Discovery, found: &Found) -> Result<(), String> {
-    let (backend, server) = (line.backend.clone(), found.name.clone());
+fn update(plan: &Plan, server: &Arc<Server>, found: &Found) -> Result<(), String> {
     let (ip, port) = (Some(found.address.ip()), Some(found.address.port()));
-    Change::Address { backend, server, ip, port }.apply(plan)?;
-    weigh(plan, line, found)
-}
-
-/// Gives it the directory's weight, or the line's.
-fn weigh(plan: &Plan, line: &Discovery, found: &Found) -> Result<(), String> {
-    let server = plan.backends.find(&line.backend).and_then(|backend| backend.servers.find(&found.name));
-    let server = server.ok_or("No such server.")?;
+    Change::Address { backend: server.backend.to_string(), server: found.name.clone(), ip, port }
+        .apply(plan)?;
     server.set_weight(found.weight.unwrap_or(server.config.weight));
     Ok(())
 }

@@ -122,11 +122,23 @@ impl Multiplex {
             if this.input.capacity() > FRAME {
                 give_large(std::mem::replace(&mut this.input, Buffer::none()));
             }
-            let mut connection = this.shared.lock();
-            connection.lose();
-            if let Some(ttl) = connection.vanishes {
-                this.io.vanish(ttl);
+            let Self { io, shared, _woken, .. } = this;
+            shared.lock().lose();
+            if let Some(ttl) = shared.lock().vanishes {
+                io.vanish(ttl);
             }
+            drop(io);
+            // The connection counts against `maxconn` until its last request has ended.
+            poll_fn(|cx| {
+                let mut connection = shared.lock();
+                connection.drive(cx.waker());
+                if connection.is_idle() || phase() == Phase::Stopped {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            })
+            .await;
         }
     }
 

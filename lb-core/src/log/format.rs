@@ -3,7 +3,7 @@
 use super::alias::{self, Row};
 use super::encode::Encoding;
 use super::item::Item as Coded;
-use super::render::{IN_HTTP, Render, quoted, write_text};
+use super::render::{IN_HTTP, Render, write_text};
 use super::timers::Timers;
 use crate::exchange::Exchange;
 use crate::plan::Context;
@@ -223,12 +223,19 @@ impl Format {
         if self.binary {
             return sample.iter().for_each(|sample| sample.write_text(out));
         }
-        let Some(sample) = sample.and_then(|sample| sample.cast(Type::Str)) else {
-            return write_text(b"", flags, out);
-        };
-        let text = sample.into_bytes();
-        if self.style.encodes() && !text.is_empty() {
-            quoted(flags.quote, out, |out| IN_HTTP.push(&text, out));
+        let text =
+            sample.and_then(|sample| sample.cast(Type::Str)).map(Sample::into_bytes).unwrap_or_default();
+        if self.style.encodes() {
+            // HAProxy applies neither `+Q` nor `+M` to expressions in HTTP messages.
+            if !flags.escape {
+                return IN_HTTP.push(&text, out);
+            }
+            for byte in text.iter() {
+                if matches!(byte, b'"' | b'\\' | b']') {
+                    out.push(b'\\');
+                }
+                IN_HTTP.push(&[*byte], out);
+            }
         } else {
             // Text that is not encoded ends before the first NUL.
             write_text(text.split(|byte| *byte == 0).next().unwrap_or_default(), flags, out);

@@ -14,6 +14,8 @@ pub(super) struct Context {
     pub(super) span: u64,
     /// The trace is recorded.
     pub(super) sampled: bool,
+    /// The trace id is random (flag 0x02 of W3C Trace Context level 2).
+    pub(super) random: bool,
     /// `tracestate`, as it came.
     pub(super) state: Vec<u8>,
     /// `baggage`: `key=value` with commas between, values encoded.
@@ -97,7 +99,7 @@ fn text(context: &Context) -> [u8; TEXT] {
     put(0, 2, 0);
     put(3, 32, context.trace);
     put(36, 16, u128::from(context.span));
-    put(53, 2, u128::from(context.sampled));
+    put(53, 2, u128::from(context.sampled) | u128::from(context.random) << 1);
     text
 }
 
@@ -122,7 +124,13 @@ fn parse(text: &[u8]) -> Option<Context> {
     };
     let (trace, span, flags) = (number(3, 32)?, u64::try_from(number(36, 16)?).ok()?, number(53, 2)?);
     let is_good = dashes && ends && trace != 0 && span != 0;
-    is_good.then_some(Context { trace, span, sampled: flags & 1 == 1, ..Context::default() })
+    is_good.then_some(Context {
+        trace,
+        span,
+        sampled: flags & 1 == 1,
+        random: flags & 2 == 2,
+        ..Context::default()
+    })
 }
 
 /// Sets an item of `baggage`; what would make it too long is left out.
@@ -173,6 +181,7 @@ mod tests {
         );
         assert!(context.sampled);
         assert_eq!(text(&context), PARENT);
+        assert!(text(&Context { random: true, ..context }).ends_with(b"-03"));
     }
 
     #[test]

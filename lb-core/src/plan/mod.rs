@@ -102,6 +102,8 @@ pub struct Plan {
     pub checks: Settings,
     /// The servers that follow others (`track`).
     pub(crate) follows: Follows,
+    /// Settings for lb's own requests.
+    pub(crate) http_client: Arc<crate::http_client::Settings>,
     /// `set-var` lines.
     pub variables: Variables,
     /// The configuration.

@@ -72,6 +72,7 @@ impl Page {
         if known {
             return None;
         }
+        exchange.count_tracked(&[(crate::table::Event::Error, 1)]);
         let message = error_reply(exchange, 401).as_ref().clone();
         let message = message.header("www-authenticate", format!("Basic realm=\"{}\"", self.realm));
         let (cause, phase) = (Cause::Local, Phase::Request);

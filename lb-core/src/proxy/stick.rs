@@ -8,10 +8,11 @@ use crate::sample::{Expr, Place, Sample};
 use crate::server::Server;
 use crate::table::{Data, Entry, Key, Table, of_sample, sample_type};
 use haproxy_cfg_parser::model::{self, Mode, StickKind, StickRule};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Tables in which one exchange may have its server remembered, as in HAProxy.
-const MOST: usize = 8;
+const MAX_STORES: usize = 8;
 
 /// A compiled `stick` line.
 #[derive(Debug)]
@@ -23,6 +24,23 @@ pub struct Stick {
 }
 
 impl Stick {
+    /// Compiles the `stick` lines of a backend, and reports those beyond [`MAX_STORES`].
+    pub(crate) fn compile_all(proxy: &model::Proxy, context: &mut Context<'_>) -> Vec<Self> {
+        let tables = |is_counted: fn(&StickRule) -> bool| {
+            let stores = proxy.stick.iter().filter(|rule| rule.kind != StickKind::Match && is_counted(rule));
+            stores.map(|rule| rule.table.as_ref().unwrap_or(&proxy.name)).collect::<HashSet<_>>().len()
+        };
+        let text = format!(
+            "Proxy '{}': one request can be stored in at most {MAX_STORES} stick-tables.",
+            proxy.name
+        );
+        if tables(|rule| rule.condition.is_none()) > MAX_STORES {
+            context.error(&proxy.place, text);
+        } else if tables(|_| true) > MAX_STORES {
+            context.warning(&proxy.place, text);
+        }
+        proxy.stick.iter().filter_map(|rule| Self::compile(rule, proxy, context)).collect()
+    }
     /// Compiles a line; on errors, records them and gives none.
     pub(crate) fn compile(rule: &StickRule, proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
         let place = match rule.kind {
@@ -59,7 +77,7 @@ impl Stick {
 
     /// Has the table remember the exchange's server in the end, unless an earlier line does.
     fn note(&self, key: Key, exchange: &mut Exchange) {
-        if exchange.sticky.len() < MOST {
+        if exchange.sticky.len() < MAX_STORES {
             exchange.sticky.push((Arc::clone(&self.table), key));
         }
     }

@@ -5,8 +5,8 @@
 //! asked for at once; where there is none either, the next try begins with the first again. `timeout resolve` after its
 //! end the next resolution begins.
 
-use super::Record;
 use super::message::{Question, Reply};
+use super::{Families, Lookup, Record};
 use haproxy_cfg_parser::model::Resolvers;
 use std::time::{Duration, Instant};
 
@@ -21,10 +21,21 @@ pub(super) enum Wanted {
     Service,
 }
 
+impl From<Lookup> for Wanted {
+    fn from(lookup: Lookup) -> Self {
+        match lookup {
+            Lookup::Ipv4First => Self::Ipv4First,
+            Lookup::Ipv6First => Self::Ipv6First,
+        }
+    }
+}
+
 impl Wanted {
-    /// What is asked first, and what then.
-    fn questions(self) -> (Question, Option<Question>) {
+    /// Returns the first query type and its fallback.
+    fn questions(self, families: Families) -> (Question, Option<Question>) {
         match self {
+            Self::Ipv4First | Self::Ipv6First if families == Families::Ipv4 => (Question::A, None),
+            Self::Ipv4First | Self::Ipv6First if families == Families::Ipv6 => (Question::Aaaa, None),
             Self::Ipv4First => (Question::A, Some(Question::Aaaa)),
             Self::Ipv6First => (Question::Aaaa, Some(Question::A)),
             Self::Service => (Question::Srv, None),
@@ -94,6 +105,7 @@ struct Asking {
 /// A name's resolutions.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
+    families: Families,
     wanted: Wanted,
     timing: Timing,
     state: State,
@@ -102,7 +114,12 @@ pub(super) struct Machine {
 impl Machine {
     /// A name that is due at once.
     pub(super) fn new(wanted: Wanted, timing: Timing, now: Instant) -> Self {
-        Self { wanted, timing, state: State::Resting { until: now } }
+        Self { families: Families::Both, wanted, timing, state: State::Resting { until: now } }
+    }
+
+    /// Restricts queries to `families`.
+    pub(super) fn accepting(self, families: Families) -> Self {
+        Self { families, ..self }
     }
 
     /// When [`Self::tick`] is to be called.
@@ -139,10 +156,12 @@ impl Machine {
             return Step::Wait;
         }
         match self.state {
-            State::Resting { .. } => self.ask(self.wanted.questions().0, self.timing.tries.max(1), now),
+            State::Resting { .. } => {
+                self.ask(self.wanted.questions(self.families).0, self.timing.tries.max(1), now)
+            }
             State::Asking(asking) if asking.left > 1 => {
                 // Where nobody answers there is no reason to think that of the other family they would.
-                let first = self.wanted.questions().0;
+                let first = self.wanted.questions(self.families).0;
                 let question = if asking.open == 0 { first } else { asking.question };
                 self.ask(question, asking.left - 1, now)
             }
@@ -182,7 +201,7 @@ impl Machine {
             return Step::Wait;
         }
         let (question, left) = (asking.question, asking.left);
-        match self.wanted.questions() {
+        match self.wanted.questions(self.families) {
             (first, Some(second)) if question == first && other_family => self.ask(second, left, now),
             // The next try waits for its time, so that an angry server is not asked in a loop.
             _ if left > 1 => Step::Wait,

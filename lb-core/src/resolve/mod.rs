@@ -5,6 +5,7 @@
 //! [`run`] is the task that does the asking, one for each `resolvers` section, and [`follow`] applies to servers what
 //! comes of it.
 
+mod families;
 mod follow;
 mod kept;
 mod machine;
@@ -13,6 +14,7 @@ mod place;
 mod run;
 mod start;
 
+pub(crate) use families::Families;
 pub use message::Question;
 pub use start::METHODS;
 pub(crate) use start::{Start, is_service, start};
@@ -68,6 +70,7 @@ pub struct Resolvers {
     pub config: Arc<model::Resolvers>,
     /// The name servers.
     pub nameservers: Arc<[Nameserver]>,
+    pub(crate) families: Families,
     requests: mpsc::Sender<Request>,
     incoming: Mutex<Option<mpsc::Receiver<Request>>>,
     /// Backends whose servers may follow it.
@@ -92,6 +95,7 @@ impl Resolvers {
                 })
                 .collect(),
             config: Arc::new(config.clone()),
+            families: Families::Both,
             requests,
             incoming: Mutex::new(Some(incoming)),
             backends: watch::Sender::new(Vec::new()),
@@ -112,6 +116,19 @@ impl Resolvers {
         told
     }
 
+    /// Restricts the section to addresses of `families`.
+    pub(crate) fn accepting(self, families: Families) -> Self {
+        Self { families, ..self }
+    }
+
+    /// Returns all addresses of the preferred family, or those of the other family if there are none.
+    pub(crate) async fn addresses(&self, name: String, lookup: Lookup) -> Vec<IpAddr> {
+        let (reply, addresses) = oneshot::channel();
+        // A full queue drops the sender, which reads as "no addresses".
+        let _ = self.requests.try_send(Request::Addresses { name, lookup, reply });
+        addresses.await.unwrap_or_default()
+    }
+
     /// Has a server follow another name (`set server fqdn`); false when too many requests wait.
     pub fn follow(&self, backend: String, server: String, name: String) -> bool {
         self.requests.try_send(Request::Follow { backend, server, name }).is_ok()
@@ -122,6 +139,7 @@ impl Resolvers {
 #[derive(Debug)]
 pub(crate) enum Request {
     LookUp { name: String, lookup: Lookup, tell: oneshot::Sender<IpAddr> },
+    Addresses { name: String, lookup: Lookup, reply: oneshot::Sender<Vec<IpAddr>> },
     Follow { backend: String, server: String, name: String },
 }
 

@@ -4,7 +4,7 @@ use super::follow::{self, Follower, Target};
 use super::kept::Kept;
 use super::machine::{Failure, Machine, Step, Timing, Wanted};
 use super::message::{self, Reply};
-use super::{Lookup, Nameserver, Record, Request, Resolvers, Service};
+use super::{Families, Nameserver, Record, Request, Resolvers, Service};
 use crate::process;
 use crate::proxy::Backend;
 use crate::server::Server;
@@ -32,7 +32,7 @@ impl Resolvers {
     /// What does the asking, for the one who calls first: it ends when the section is dropped.
     pub(crate) fn task(&self) -> Option<impl Future<Output = ()> + 'static> {
         let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
-        let section = (Arc::clone(&self.config), Arc::clone(&self.nameservers));
+        let section = (Arc::clone(&self.config), Arc::clone(&self.nameservers), self.families);
         Some(run(section, incoming, self.backends.subscribe()))
     }
 }
@@ -40,12 +40,12 @@ impl Resolvers {
 /// Looks after the names of a section for as long as the section is there: those of servers in `backends` that name it,
 /// and those that rules ask for.
 async fn run(
-    (config, nameservers): (Arc<model::Resolvers>, Arc<[Nameserver]>),
+    (config, nameservers, families): (Arc<model::Resolvers>, Arc<[Nameserver]>, Families),
     mut requests: mpsc::Receiver<Request>,
     mut backends: watch::Receiver<Vec<Arc<Backend>>>,
 ) {
     let (tell, mut heard) = mpsc::channel(WAITING);
-    let mut task = Task::new(config, nameservers, tell);
+    let mut task = Task::new(config, nameservers, families, tell);
     task.serve(&backends.borrow_and_update().clone(), Instant::now());
     loop {
         let due = task.due().unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
@@ -103,10 +103,13 @@ struct Name {
     found: bool,
     followers: Vec<Follower>,
     waiting: Vec<oneshot::Sender<IpAddr>>,
+    /// Outbound requests that wait for all addresses.
+    clients: Vec<oneshot::Sender<Vec<IpAddr>>>,
     due: Instant,
 }
 
 struct Task {
+    families: Families,
     config: Arc<model::Resolvers>,
     nameservers: Arc<[Nameserver]>,
     backends: Vec<Arc<Backend>>,
@@ -132,9 +135,11 @@ impl Task {
     fn new(
         config: Arc<model::Resolvers>,
         nameservers: Arc<[Nameserver]>,
+        families: Families,
         tell: mpsc::Sender<(usize, Vec<u8>)>,
     ) -> Self {
         Self {
+            families,
             sockets: vec![None; nameservers.len()],
             config,
             nameservers,
@@ -200,7 +205,7 @@ impl Task {
                 continue;
             };
             // Nobody wants it any more, and what is known of it is old.
-            let unwanted = name.followers.is_empty() && name.waiting.is_empty();
+            let unwanted = name.followers.is_empty() && name.waiting.is_empty() && name.clients.is_empty();
             if unwanted && name.machine.is_resting() {
                 let end = name.valid + hold;
                 if end <= now {
@@ -248,18 +253,32 @@ impl Task {
             _ => return count(&counters.outdated),
         }
         note(server, &reply);
+        let is_definite = matches!(reply, Reply::Nx | Reply::Empty);
         let step = name.machine.answered(reply, now);
+        if is_definite && step == Step::Wait && name.machine.open().is_none() {
+            // The HTTP client moves on to its next search domain without waiting for the retries.
+            name.clients.clear();
+        }
         self.step(key, step, now, Some(index));
     }
 
     fn request(&mut self, request: Request, now: Instant) {
         match request {
+            Request::Addresses { name, lookup, reply } => {
+                let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
+                let hold = self.config.hold.valid;
+                let Some(name) = self.names.get_mut(key) else { return };
+                if name.found && now.saturating_duration_since(name.valid) < hold {
+                    // The request may have been cancelled.
+                    let _ = reply.send(name.kept.addresses().collect());
+                } else {
+                    name.clients.push(reply);
+                    name.machine.hurry(now);
+                    self.schedule(key);
+                }
+            }
             Request::LookUp { name, lookup, tell } => {
-                let wanted = match lookup {
-                    Lookup::Ipv4First => Wanted::Ipv4First,
-                    Lookup::Ipv6First => Wanted::Ipv6First,
-                };
-                let Some(key) = self.name(message::canonical(&name), wanted, now) else { return };
+                let Some(key) = self.name(message::canonical(&name), lookup.into(), now) else { return };
                 let hold = self.config.hold.valid;
                 let Some(name) = self.names.get_mut(key) else { return };
                 if name.found && now.saturating_duration_since(name.valid) < hold {
@@ -297,13 +316,14 @@ impl Task {
                 let key = self.names.insert(Name {
                     name,
                     wanted,
-                    machine: Machine::new(wanted, timing, now),
+                    machine: Machine::new(wanted, timing, now).accepting(self.families),
                     open: None,
                     kept: Kept::default(),
                     valid: now,
                     found: false,
                     followers: Vec::new(),
                     waiting: Vec::new(),
+                    clients: Vec::new(),
                     due: now,
                 });
                 vacant.insert(key);
@@ -351,7 +371,12 @@ impl Task {
                     name.machine.asked(servers);
                 }
             }
-            Step::Found(records) => {
+            Step::Found(mut records) => {
+                for record in &mut records {
+                    if let Record::Service(service) = record {
+                        service.addresses.retain(|ip| self.families.accepts(*ip));
+                    }
+                }
                 self.close(key);
                 let by = from.and_then(|index| self.nameservers.get(index));
                 let by = by.map_or_else(String::new, |server| format!("{}/{}", config.name, server.name));
@@ -359,6 +384,9 @@ impl Task {
                     name.kept.update(records, now, config.hold.obsolete);
                     (name.valid, name.found) = (now, true);
                     answer(&mut name.kept, name.waiting.drain(..));
+                    for client in name.clients.drain(..) {
+                        let _ = client.send(name.kept.addresses().collect());
+                    }
                 }
                 let moves = self.settle(key, &by);
                 if let Some(server) = from.and_then(|index| self.nameservers.get(index)) {
@@ -377,6 +405,7 @@ impl Task {
                 let mut targets = Vec::new();
                 if let Some(name) = self.names.get_mut(key) {
                     name.waiting.clear();
+                    name.clients.clear();
                     if now.saturating_duration_since(name.valid) >= hold {
                         (name.found, name.kept) = (false, Kept::default());
                         for follower in &mut name.followers {

@@ -244,8 +244,8 @@ impl Ruleset {
                 Outcome::Open => return None,
             }
             let verdict = rule.action.run(exchange);
-            // Other actions take what there is; a capture wants the whole of it.
-            if unsettled(exchange) && rule.name == "capture" {
+            // Other actions take what there is; a capture and a tracking key need the whole sample.
+            if unsettled(exchange) && (rule.name == "capture" || rule.name.starts_with("track-sc")) {
                 return None;
             }
             match verdict {

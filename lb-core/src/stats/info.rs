@@ -128,7 +128,7 @@ pub static FIELDS: &[Field] = &[
     field("CurrConns", b"MGP", "Client connections now", |s| Value::U32(s.plan.connections.current())),
     field("CumConns", b"MCP", "Client connections since the start", |s| Value::u32(s.sum(|c| c.conn_tot.get()))),
     field("CumReq", b"MCP", "Requests since the start", |s| Value::u32(s.sum(|c| c.req_tot.get()))),
-    field("MaxSslConns", b"MMP", "Limit of TLS connections, 0 for none", never),
+    field("MaxSslConns", b"MMP", "Limit of TLS connections, 0 for none", |s| Value::U32(s.plan.tls_max)),
     field("CurrSslConns", b"MGP", "TLS connections now", |_| Value::U32(crate::process::live().tls_now.load(Ordering::Relaxed))),
     field("CumSslConns", b"MCP", "TLS connections since the start", |_| Value::u32(crate::process::live().tls_total.load(Ordering::Relaxed))),
     field("Maxpipes", b"CLP", "Limit of pipes for splicing, 0 for none", |s| Value::U32(s.plan.pipes)),

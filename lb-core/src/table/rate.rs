@@ -3,10 +3,20 @@
 /// Words that a rate takes: when its period began, its count, and that of the period before.
 pub(super) const WORDS: usize = 3;
 
+/// How far one thread's clock may lag behind another's, in milliseconds.
+const MAX_SKEW: u32 = 60_000;
+
+/// Returns the age of a period. A period that another thread began slightly in the future has age 0.
+#[inline]
+pub(super) fn age(began: u32, now: u32) -> u32 {
+    let age = now.wrapping_sub(began);
+    if age > u32::MAX - MAX_SKEW { 0 } else { age }
+}
+
 /// Moves on to the period that `now` lies in; both in milliseconds, which may wrap.
 #[inline]
 fn turn([began, count, before]: &mut [u32; WORDS], period: u32, now: u32) {
-    let age = now.wrapping_sub(*began);
+    let age = age(*began, now);
     if age < period {
         return;
     }
@@ -39,7 +49,7 @@ pub(super) fn read(rate: &[u32; WORDS], period: u32, now: u32) -> u32 {
         // A single event does not flicker between there and gone.
         return before;
     }
-    let left = period.saturating_sub(now.wrapping_sub(began));
+    let left = period.saturating_sub(age(began, now));
     let share = u64::from(before) * u64::from(left) / u64::from(period);
     count.wrapping_add(share as u32)
 }
@@ -59,6 +69,14 @@ mod tests {
         assert_eq!(read(&rate, 1000, 6500), 7);
         assert_eq!(read(&rate, 1000, 7999), 0, "what is left of two events is less than one");
         assert_eq!(read(&rate, 1000, 9000), 0);
+    }
+
+    #[test]
+    fn a_lagging_thread_does_not_reset_the_count() {
+        let mut rate = [0; WORDS];
+        add(&mut rate, 1000, 5000, 10);
+        add(&mut rate, 1000, 4999, 1);
+        assert_eq!([read(&rate, 1000, 4998), read(&rate, 1000, 5001)], [11, 11]);
     }
 
     #[test]

@@ -192,7 +192,7 @@ impl Table {
                 match column.data.form() {
                     Form::Rate => {
                         let [began, count, before] = cell.rate(words);
-                        put(out, now.wrapping_sub(began).into());
+                        put(out, super::rate::age(began, now).into());
                         put(out, count.into());
                         put(out, before.into());
                     }

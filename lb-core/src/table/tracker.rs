@@ -70,7 +70,10 @@ impl Tracker {
 
     /// Counts events.
     pub fn count(&self, events: &[(Event, u64)]) {
-        self.table.count(&self.entry, events, Moment::now());
+        let now = Moment::now();
+        self.table.count(&self.entry, events, now);
+        // Peers must see the counts of a connection that stays open.
+        self.table.touch_at(&self.entry, now);
     }
 }
 

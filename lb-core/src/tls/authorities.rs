@@ -37,7 +37,9 @@ pub(crate) fn read(path: &str, world: &dyn World) -> Result<Vec<X509>, String> {
         }
         folder if world.is_dir(folder) => {
             let mut names = world.list_dir(folder).map_err(|error| refuse(reason(&error)))?;
-            names.retain(|name| !name.starts_with('.'));
+            // As in HAProxy: renaming `ca.pem` to `ca.pem.old` withdraws the trust.
+            let extensions = [".pem", ".crt", ".cer", ".crl"];
+            names.retain(|name| !name.starts_with('.') && extensions.iter().any(|end| name.ends_with(end)));
             names.sort_unstable();
             names.into_iter().map(|name| folder.join(name)).collect()
         }
@@ -69,15 +71,15 @@ pub(crate) fn lists(text: &[u8]) -> Option<Vec<X509Crl>> {
 }
 
 /// A store of these authorities, and of what they have revoked.
-pub(crate) fn store(authorities: &[X509], revoked: &[X509Crl]) -> Result<X509Store, ErrorStack> {
+pub(crate) fn store(authorities: &[X509], revoked: Option<&[X509Crl]>) -> Result<X509Store, ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
     for authority in authorities {
         store.add_cert(authority.clone())?;
     }
-    for list in revoked {
+    for list in revoked.unwrap_or_default() {
         sys::add_revoked(&mut store, list)?;
     }
-    if !revoked.is_empty() {
+    if revoked.is_some() {
         store.set_flags(X509VerifyFlags::CRL_CHECK | X509VerifyFlags::CRL_CHECK_ALL)?;
     }
     Ok(store.build())

@@ -51,7 +51,12 @@ impl Wanted {
         let Some(part) = &self.part else {
             let written = |(kind, value): &(String, String)| format!("{kind}={value}");
             return Some(if self.rfc2253 {
-                entries.iter().rev().map(written).collect::<Vec<_>>().join(",")
+                entries
+                    .iter()
+                    .rev()
+                    .map(|(kind, value)| format!("{kind}={}", escape(value)))
+                    .collect::<Vec<_>>()
+                    .join(",")
             } else {
                 entries.iter().map(|entry| format!("/{}", written(entry))).collect()
             });
@@ -65,6 +70,20 @@ impl Wanted {
         let at = if self.occurrence > 0 { nth - 1 } else { values.len().checked_sub(nth)? };
         (at < values.len()).then(|| values.swap_remove(at))
     }
+}
+
+/// Escapes an attribute value (RFC 2253, 2.4), so that it cannot pose as further attributes.
+fn escape(value: &str) -> String {
+    let mut out = String::new();
+    for (at, byte) in value.bytes().enumerate() {
+        let is_at_edge = (at == 0 && matches!(byte, b' ' | b'#')) || (at + 1 == value.len() && byte == b' ');
+        match byte {
+            ..0x20 | 0x7f.. => out.push_str(&format!("\\{byte:02X}")),
+            _ if is_at_edge || b",+\"\\<>;".contains(&byte) => out.extend(['\\', char::from(byte)]),
+            _ => out.push(char::from(byte)),
+        }
+    }
+    out
 }
 
 /// A part's type and value.
@@ -136,6 +155,11 @@ fn compact(time: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn escapes_attribute_values() {
+        assert_eq!(escape("#a,OU=admin\u{e9} "), "\\#a\\,OU=admin\\C3\\A9\\ ");
+    }
 
     #[test]
     fn times_are_compact() {

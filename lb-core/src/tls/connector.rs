@@ -45,6 +45,8 @@ pub(crate) struct Names {
     pub(crate) host: Option<Expr>,
     /// The host that checks name (`check-sni-auto`).
     pub(crate) checked: Option<String>,
+    /// Verify an IP address against the certificate without sending it as SNI (RFC 6066, 3).
+    pub(crate) omits_ip_sni: bool,
 }
 
 /// Where lb itself speaks HTTP to a server, and not a client through it.
@@ -75,6 +77,8 @@ pub struct Connector {
     for_traffic: AtomicI8,
     /// `check-ssl`, or `ssl` where checks go where traffic goes.
     pub(crate) for_checks: bool,
+    /// See [`Names::omits_ip_sni`].
+    omits_ip_sni: bool,
     /// The server's certificate is verified.
     verifies: bool,
     /// The name that the server is asked for.
@@ -148,6 +152,7 @@ impl Connector {
             ready: ArcSwap::from_pointee(ready),
             certificates,
             keeps: keeps || settings.keeps_secrets,
+            omits_ip_sni: names.omits_ip_sni,
             reuses,
             name: names.said.or_else(|| names.host.filter(|_| settings.asks_host == Some(true))),
             settings,
@@ -205,7 +210,8 @@ impl Connector {
     pub(crate) fn name(&self, exchange: &Exchange) -> Option<String> {
         let mut name = Vec::new();
         self.name.as_ref()?.eval(exchange)?.write_text(&mut name);
-        String::from_utf8(name).ok().filter(|name| !name.is_empty())
+        // Invalid bytes must not turn into "no name", which would skip the host name check.
+        Some(String::from_utf8_lossy(&name).into_owned()).filter(|name| !name.is_empty())
     }
 
     /// The sessions may differ from request to request, by the name that the server is asked for.
@@ -237,6 +243,10 @@ impl Connector {
         let plan = current::plan();
         if plan.as_ref().is_some_and(|plan| plan.is_full_of_tls()) {
             return Err(Failure::Full.into());
+        }
+        // The name may come from a client. OpenSSL reads a leading dot as "any subdomain".
+        if name.is_some_and(|name| name.contains('\0') || (self.verifies && name.starts_with('.'))) {
+            return Err(Failure::Name(true).into());
         }
         let session = self.session(name).and_then(|mut session| {
             protocols.map_or(Ok(()), |protocols| session.set_alpn_protos(protocols.wire()))?;
@@ -287,7 +297,7 @@ impl Connector {
         if self.keeps {
             kept::begin(&mut session)?;
         }
-        if let Some(name) = name {
+        if let Some(name) = name.filter(|name| !self.omits_ip_sni || name.parse::<IpAddr>().is_err()) {
             session.set_hostname(name)?;
         }
         if self.verifies {

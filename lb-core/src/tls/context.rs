@@ -34,6 +34,8 @@ pub(crate) struct Trust {
     /// Authorities that clients are not told of.
     further: Arc<Vec<X509>>,
     revoked: Arc<Vec<X509Crl>>,
+    /// The line has a `crl-file`. If that file is empty or deleted, every certificate is rejected.
+    checks_revocation: bool,
     digest: Arc<OnceLock<[u8; 32]>>,
 }
 
@@ -49,6 +51,7 @@ impl Trust {
             named: authorities(&settings.ca_file).unwrap_or_default(),
             further: authorities(&settings.ca_verify_file).unwrap_or_default(),
             revoked: path.and_then(|path| files.revoked.get(path.as_str()).cloned()).unwrap_or_default(),
+            checks_revocation: settings.crl_file.is_some(),
             digest: Arc::default(),
         }
     }
@@ -62,7 +65,10 @@ impl Trust {
             let mut digest = Sha256::new_with_prefix([verify as u8]);
             if verify != Verify::None {
                 let strength = (&settings.client_sigalgs, settings.security_level);
-                digest.update(format!("{:?}", (settings.crt_ignored, settings.ca_ignored, strength)));
+                digest.update(format!(
+                    "{:?}",
+                    (settings.crt_ignored, settings.ca_ignored, strength, self.checks_revocation)
+                ));
                 let authorities = self.named.iter().chain(&*self.further).map(|authority| authority.to_der());
                 let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
                 // Random bytes in place of what cannot be encoded make the digest match no other.
@@ -143,7 +149,10 @@ fn finish(
     }
     let all = [&trust.named[..], &trust.further[..]].concat();
     if !all.is_empty() {
-        library::set_authorities(context, authorities::store(&all, &trust.revoked)?)?;
+        library::set_authorities(
+            context,
+            authorities::store(&all, trust.checks_revocation.then_some(&trust.revoked))?,
+        )?;
     }
     let ignored = (settings.crt_ignored, settings.ca_ignored);
     context.set_verify_callback(mode(settings, side), move |good, found| blame::judge(good, found, ignored));
@@ -153,8 +162,11 @@ fn finish(
             _ => Ok(()),
         };
     }
-    if let Some(cache) = settings.cache {
-        context.set_session_cache_size(cache);
+    match settings.cache {
+        // For OpenSSL, a size of 0 means "unlimited".
+        Some(0) => drop(context.set_session_cache_mode(openssl::ssl::SslSessionCacheMode::OFF)),
+        Some(size) => drop(context.set_session_cache_size(size)),
+        None => {}
     }
     if let Some(lifetime) = settings.lifetime {
         library::set_lifetime(context, lifetime);

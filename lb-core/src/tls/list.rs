@@ -64,11 +64,19 @@ impl Item {
             return Ok(None);
         }
         let (file, rest) = text.split_at(text.find([' ', '\t', '[']).unwrap_or(text.len()));
-        let rest = rest.trim_start();
-        let (inside, names) = match rest.strip_prefix('[') {
-            None => ("", rest),
-            Some(rest) => rest.split_once(']').ok_or("expects ']' at the end of the options")?,
+        // HAProxy also applies options that follow a name. Read as names, `[verify required]` would verify nothing.
+        let (before, (inside, after)) = match rest.split_once('[') {
+            None => (rest, ("", "")),
+            Some((before, rest)) => {
+                (before, rest.split_once(']').ok_or("expects ']' at the end of the options")?)
+            }
         };
+        if inside.contains('[') || after.contains('[') {
+            return Err("too many '['".into());
+        }
+        if before.contains(']') || after.contains(']') {
+            return Err("too many ']'".into());
+        }
         let mut words = inside.split_whitespace();
         let mut options = Vec::new();
         while let Some(word) = words.next() {
@@ -81,7 +89,7 @@ impl Item {
             }
             options.push((name, value.to_owned()));
         }
-        let names = names.split_whitespace().map(str::to_owned).collect();
+        let names = before.split_whitespace().chain(after.split_whitespace()).map(str::to_owned).collect();
         Ok(Some(Self { certificate: file.to_owned(), options, names, line }))
     }
 

@@ -58,6 +58,7 @@ pub(crate) struct Draft {
     /// Timestamps of logs that have seen it (RFC 6962 3.3).
     pub(crate) sctl: Option<Vec<u8>>,
     pub(crate) files: Files,
+    pub(crate) provenance: Option<super::Provenance>,
 }
 
 /// A certificate that can be shown: it has its key.
@@ -94,6 +95,7 @@ impl Draft {
             chain: certificates.collect(),
             key: key(text),
             parameters: parameters.map(Arc::new),
+            provenance: super::Provenance::parse(text),
             ..Self::default()
         })
     }
@@ -127,7 +129,8 @@ impl Draft {
     /// # Errors
     /// There is no memory for it.
     pub(crate) fn text(&self) -> Result<String, ErrorStack> {
-        let mut text = Vec::new();
+        let mut text =
+            self.provenance.as_ref().map(super::Provenance::comment).unwrap_or_default().into_bytes();
         for certificate in self.certificate.iter().chain(&self.chain) {
             text.extend(certificate.to_pem()?);
         }
@@ -194,6 +197,20 @@ impl Draft {
 }
 
 impl Pair {
+    /// Returns the start and the end of the validity period in seconds since 1970.
+    pub(crate) fn validity(&self) -> Option<(i64, i64)> {
+        Some((unix_time(self.certificate.not_before())?, unix_time(self.certificate.not_after())?))
+    }
+
+    /// Returns whether this certificate should replace `other` under the same name: the later result
+    /// of an ACME order wins, otherwise the certificate that expires later.
+    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+        let is_later_order = |one: &Self, two: &Self| {
+            one.parts.provenance.is_some() && one.certificate.not_before() > two.certificate.not_before()
+        };
+        is_later_order(self, other)
+            || (!is_later_order(other, self) && self.certificate.not_after() > other.certificate.not_after())
+    }
     /// The kind of its key: a client may be able to verify one kind and not another.
     pub(crate) fn kind(&self) -> Id {
         self.key.id()

@@ -93,6 +93,10 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Updates {
+    /// Returns whether any certificate names an OCSP responder with an `https` URL.
+    pub(crate) fn uses_https(&self) -> bool {
+        lock(&self.entries).values().any(|entry| entry.url.starts_with("https:"))
+    }
     /// Notes what a line wants; none: it says nothing. `rules`: a `crt-store` section speaks.
     ///
     /// # Errors

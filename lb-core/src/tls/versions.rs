@@ -61,7 +61,8 @@ impl Versions {
         if self.min.is_none() && self.max.is_none() && self.without == [false; ROWS.len()] {
             return default;
         }
-        Self { min: self.min.or(default.min), max: self.max.or(default.max), ..self }
+        let without = std::array::from_fn(|at| self.without[at] || default.without[at]);
+        Self { min: self.min.or(default.min), max: self.max.or(default.max), without }
     }
 
     /// The range; none: every version is forbidden.

@@ -5,7 +5,7 @@
 
 use std::{
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpListener},
+    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
     sync::atomic::{AtomicU16, Ordering},
 };
 
@@ -30,9 +30,10 @@ pub fn free_port() -> io::Result<SocketAddr> {
         if !(10_000..32_000).contains(&port) {
             return Err(io::Error::new(io::ErrorKind::AddrInUse, "no free port is left"));
         }
-        // Somebody may listen on it on all addresses.
+        // A process may listen on the port on all addresses. The probe must not bind: a child that another
+        // thread forks at that moment would hold the socket until its exec, and the test's own bind would fail.
         let addr = SocketAddr::new(own_address(), port);
-        if TcpListener::bind(addr).is_ok() {
+        if TcpStream::connect(addr).is_err() {
             return Ok(addr);
         }
     }
@@ -48,6 +49,6 @@ mod tests {
         let (a, b) = (free_port().unwrap(), free_port().unwrap());
         assert_ne!(a, b);
         assert!(a.ip().is_loopback());
-        TcpListener::bind(a).unwrap();
+        std::net::TcpListener::bind(a).unwrap();
     }
 }

@@ -18,6 +18,11 @@ fn pair<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<(&'a str, &'a str)> {
     if cx.too_many(args, 2) {
         return None;
     }
+    // The kernel's limit for one variable of a new process (MAX_ARG_STRLEN).
+    if name.len() + args.get(2).len() + 2 > 128 << 10 {
+        cx.wrong(args, 2, format!("'{word}' : variable '{name}' is longer than 128 KiB."));
+        return None;
+    }
     if name.contains('=') {
         cx.wrong(args, 1, format!("'{word}' failed on variable '{name}' : Invalid argument."));
         return None;

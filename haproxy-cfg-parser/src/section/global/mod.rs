@@ -3,6 +3,7 @@
 pub(crate) mod choice;
 pub(crate) mod codes;
 pub(crate) mod environment;
+pub(crate) mod http_client;
 pub(crate) mod limit;
 pub(crate) mod plain;
 pub(crate) mod process;

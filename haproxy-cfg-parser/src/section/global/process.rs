@@ -3,7 +3,6 @@
 use crate::context::{Args, Cx};
 use crate::model::{CpuMap, MasterWorker};
 use crate::value::{self, TimeError};
-use std::path::Path;
 use std::time::Duration;
 
 pub(crate) fn daemon(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
@@ -310,23 +309,28 @@ pub(crate) fn unix_bind(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
             );
             return;
         }
+        let (name, value) = (args.get(index), args.get(index + 1));
+        let is_valid = match name {
+            "mode" => u32::from_str_radix(value, 8).is_ok_and(|mode| mode <= 0o7777),
+            "uid" | "gid" => value.parse::<u32>().is_ok(),
+            _ => !value.is_empty(),
+        };
+        if !is_valid {
+            return cx.wrong(args, index, format!("'unix-bind' : missing or invalid value for '{name}'."));
+        }
+        cx.config.global.unix_bind.push((args.get(index).to_owned(), args.get(index + 1).to_owned()));
     }
 }
 
 /// `default-path current|config|parent|origin PATH`.
 pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
-    let folder = |file: &str, levels: usize| {
-        let mut path = Path::new(file);
-        for _ in 0..levels {
-            path = path.parent().unwrap_or(Path::new(""));
-        }
-        path.to_string_lossy().into_owned()
-    };
     match args.get(1) {
-        "current" => cx.folder = String::new(),
-        "config" => cx.folder = folder(&cx.place.file.clone(), 1),
-        "parent" => cx.folder = folder(&cx.place.file.clone(), 2),
-        "origin" => cx.folder = args.get(2).into(),
+        "origin" if !args.has(2) => {
+            cx.wrong(args, 1, "'default-path origin' expects a directory as an argument.")
+        }
+        mode @ ("current" | "config" | "parent" | "origin") => {
+            cx.config.global.default_path = (mode.to_owned(), args.get(2).to_owned());
+        }
         mode => {
             let what = if mode.is_empty() { "missing" } else { "unsupported" };
             cx.wrong(args, 1, format!("{what} default-path mode '{mode}' for 'default-path', supported modes include 'current', 'config', 'parent', and 'origin'."));

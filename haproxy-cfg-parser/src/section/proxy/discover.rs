@@ -63,7 +63,7 @@ fn directory(args: &Args<'_>) -> Result<(Directory, usize), (usize, String)> {
         "file" => Err((1, "'discover file' expects the path of a file.".into())),
         "consul" => {
             pair("a URL and the name of a service")?;
-            let url = url(&["http://"], "http://127.0.0.1:8500")?;
+            let url = url(&["http://", "https://"], "http://127.0.0.1:8500")?;
             if !is_name(two) {
                 return Err((3, format!("'discover consul' : '{two}' is no name of a service.")));
             }

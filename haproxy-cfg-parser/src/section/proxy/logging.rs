@@ -36,7 +36,11 @@ fn format(
     let own = cx.late.iter().rposition(|(of, ..)| *of != number).map_or(0, |last| last + 1);
     let earlier = cx.late.iter().skip(own).position(|(_, when, _)| Some(*when) == turn);
     earlier.map(|at| cx.late.remove(own + at));
-    let site = Site { stages: stage.bit(), merge_blanks: true };
+    let is_backend = name == "unique-id-format" && (draft.is_defaults || draft.proxy.kind.is_backend());
+    let site = Site {
+        stages: stage.bit() | if is_backend { Stage::BackendRequest.bit() } else { 0 },
+        merge_blanks: true,
+    };
     match expr::log_format(cx, args.get(1), site) {
         Ok(format) => *slot(draft) = Some((format, cx.place.clone())),
         Err(reason) => {

@@ -77,6 +77,16 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.alert_word(args, 2, format!("[{place}] : Wrong server-template number or range arg '{text}'."));
         return;
     };
+    cx.templated = cx.templated.saturating_add(high - low + 1);
+    if high - low >= MAX_TEMPLATE_SIZE || cx.templated > MAX_TEMPLATED {
+        let limits = format!("{MAX_TEMPLATE_SIZE} servers per template and {MAX_TEMPLATED} in all templates");
+        cx.alert_word(
+            args,
+            2,
+            format!("[{place}] : 'server-template' : '{text}' exceeds the limit of {limits}."),
+        );
+        return;
+    }
     if !name_is_good(cx, args, 1, "server-template") {
         return;
     }
@@ -85,6 +95,10 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         draft.proxy.servers.push(Arc::new(server));
     }
 }
+
+/// Limits on the servers of one `server-template` line, and of all such lines.
+const MAX_TEMPLATE_SIZE: u32 = 100_000;
+const MAX_TEMPLATED: u32 = 1_000_000;
 
 /// `default-server OPTIONS`.
 pub(crate) fn default_server(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {

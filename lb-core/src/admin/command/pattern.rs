@@ -140,16 +140,23 @@ fn show(call: &Call<'_>, kind: Kind) -> Answer {
         }
         return Ok(Outcome::Dump(out));
     }
-    let reference = list(call, kind, args.first())?;
-    let versions = reference.versions();
-    let mut out = String::new();
-    for entry in versions.of(version.unwrap_or(versions.current())) {
-        let _ = match entry.value.as_deref().filter(|_| kind == Kind::Map) {
-            Some(value) => writeln!(out, "0x{:x} {} {value}", entry.id, entry.key),
-            None => writeln!(out, "0x{:x} {}", entry.id, entry.key),
-        };
-    }
-    Ok(Outcome::Dump(out))
+    let reference = std::sync::Arc::clone(list(call, kind, args.first())?);
+    let version = version.unwrap_or_else(|| reference.versions().current());
+    let mut first = 0;
+    // Each batch takes the lock anew, so a list of any size is printed in constant memory.
+    let batches = std::iter::from_fn(move || {
+        let mut batch = String::new();
+        for entry in reference.versions().starting_at(version, first).take(256) {
+            let _ = match entry.value.as_deref().filter(|_| kind == Kind::Map) {
+                Some(value) => writeln!(batch, "0x{:x} {} {value}", entry.id, entry.key),
+                None => writeln!(batch, "0x{:x} {}", entry.id, entry.key),
+            };
+            first = entry.id + 1;
+        }
+        Some(batch).filter(|batch| !batch.is_empty())
+    });
+    let end = std::iter::once("\n".to_owned());
+    Ok(Outcome::Pieces(crate::service::pieces_of(batches.chain(end), |batch, out| out.push_str(&batch))))
 }
 
 fn get(call: &Call<'_>, kind: Kind) -> Answer {

@@ -12,7 +12,7 @@ use crate::discover::Discovery;
 use crate::permit::{Entrance, Gate, Permits, Probe};
 use crate::plan::said;
 use crate::proxy::{Backend, Frontend, ProxyStats};
-use crate::resolve::Resolvers;
+use crate::resolve::{Families, Resolvers};
 use crate::server::Server;
 use crate::thread::{Limit, RateLimit};
 use crate::tls::Connector;
@@ -120,7 +120,10 @@ pub(super) fn discoveries(
         .iter()
         .find(|one| said(&one.line) == said(line))
     {
-        Some(known) => Arc::clone(known),
+        Some(known) => {
+            known.stage_connector(connector(line));
+            Arc::clone(known)
+        }
         None => {
             Arc::new(Discovery::new(&proxy.name, line, connector(line), known.get(nth).map(|known| &**known)))
         }
@@ -142,9 +145,14 @@ fn all_servers(plan: &Plan) -> Vec<Arc<Server>> {
 /// The `resolvers` sections; one that says what it said goes on, with what it knows and has counted.
 pub(super) fn resolvers(config: &Config, previous: Option<&Plan>) -> Vec<Arc<Resolvers>> {
     let known: Vec<_> = previous.into_iter().flat_map(|plan| &plan.resolvers).collect();
+    let families = Families::of(&config.global);
     let resolvers = |section: &model::Resolvers| {
-        let same = |known: &&&Arc<Resolvers>| said(&known.config) == said(section);
-        known.iter().find(same).map_or_else(|| Arc::new(Resolvers::new(section)), |known| Arc::clone(known))
+        let same =
+            |known: &&&Arc<Resolvers>| said(&known.config) == said(section) && known.families == families;
+        known
+            .iter()
+            .find(same)
+            .map_or_else(|| Arc::new(Resolvers::new(section).accepting(families)), |known| Arc::clone(known))
     };
     config.resolvers.iter().map(resolvers).collect()
 }

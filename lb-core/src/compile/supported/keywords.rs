@@ -45,6 +45,16 @@ pub(super) const IGNORED: &[List] =
 
 /// The process.
 const GLOBAL: &[&str] = &[
+    "default-path",
+    "dns-accept-family",
+    "httpclient.resolvers.disabled",
+    "httpclient.resolvers.id",
+    "httpclient.resolvers.prefer",
+    "httpclient.retries",
+    "httpclient.ssl.ca-file",
+    "httpclient.ssl.verify",
+    "httpclient.timeout.connect",
+    "unix-bind",
     "h1-case-adjust",
     "h1-case-adjust-file",
     "http-err-codes",
@@ -272,7 +282,9 @@ const PROXY: &[&str] = &[
     "option allbackups",
     "option disable-h2-upgrade",
     "option dontlog-normal",
+    "option contstats",
     "option dontlognull",
+    "option http-pretend-keepalive",
     "option forwarded",
     "option forwardfor",
     "option http-buffer-request",
@@ -370,12 +382,10 @@ const RESOLVERS: &[&str] =
     &["accepted_payload_size", "hold", "nameserver", "parse-resolv-conf", "resolve_retries", "timeout"];
 
 /// See [`IDLE`].
-const IDLE_GLOBAL: &[&str] = &["key-base"];
+const IDLE_GLOBAL: &[&str] = &["key-base", "limited-quic", "lua-prepend-path"];
 
 /// See [`IGNORED`].
 const IGNORED_GLOBAL: &[&str] = &[
-    // Names of ACME servers are asked of the system.
-    "httpclient.resolvers.disabled",
     "anonkey",
     "no-quic",
     "busy-polling",
@@ -397,5 +407,4 @@ const IGNORED_GLOBAL: &[&str] = &[
 ];
 
 /// See [`IGNORED`].
-const IGNORED_PROXY: &[&str] =
-    &["filter trace", "option contstats", "option tcp-smart-accept", "option tcp-smart-connect"];
+const IGNORED_PROXY: &[&str] = &["filter trace", "option tcp-smart-accept", "option tcp-smart-connect"];

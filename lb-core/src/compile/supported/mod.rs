@@ -61,6 +61,7 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
     let ignored = match class {
         Class::Keyword => listed(keywords::IGNORED) || name.starts_with("tune."),
         Class::Bind => options::IGNORED_BIND.contains(&name),
+        Class::Server if section == "peers" => options::IGNORED_PEER.contains(&name),
         Class::Server if is_own(section) => false,
         Class::Server => options::IGNORED_SERVER.contains(&name),
         Class::Action => is_priority(name),

@@ -197,5 +197,20 @@ pub(super) const SERVER_TLS: &[&str] = &[
 /// Options of `server` lines of rings, besides those about TLS.
 pub(super) const RING_SERVER: &[&str] = &["log-proto", "socks4", "source", "tcp-ut"];
 
+/// Health check and balancing options, which HAProxy accepts on a peer without effect.
+pub(super) const IGNORED_PEER: &[&str] = &[
+    "backup",
+    "check",
+    "downinter",
+    "fall",
+    "fastinter",
+    "inter",
+    "maxconn",
+    "no-backup",
+    "no-check",
+    "rise",
+    "weight",
+];
+
 /// Options of `server` lines that are hints.
 pub(super) const IGNORED_SERVER: &[&str] = &["log-bufsize"];

@@ -67,10 +67,10 @@ const REASONS: &[Row] = &[
     (Any, &["*-preserve-affinity"], "Balancing", "what a hash does with a full server cannot be chosen yet"),
     (Any, &["cpu-affinity", "cpu-set", "max-threads-per-group", "thread-hard-limit", "renice*"], "Processes", "lb's threads are placed by nbthread and cpu-map alone"),
     (Any, &["mworker-max-reloads"], "Processes", "a reload leaves no old worker behind that could add up"),
-    (Any, &["nogetaddrinfo", "noreuseport", "insecure-setuid-wanted", "setcap", "unix-bind", "issuers-chain-path", "warn-blocked-traffic-after", "expose-deprecated-directives", "cluster-secret", "pp2-never-send-local", "dns-accept-family", "httpclient.*", "jwt.*", "limited-quic", "filter-sequence", "harden.*"], "Processes", "this setting of the process is not built yet"),
+    (Any, &["nogetaddrinfo", "noreuseport", "insecure-setuid-wanted", "setcap", "issuers-chain-path", "warn-blocked-traffic-after", "expose-deprecated-directives", "cluster-secret", "pp2-never-send-local", "jwt.*", "filter-sequence", "harden.*"], "Processes", "this setting of the process is not built yet"),
     (In(Class::Server), &["proto", "ws"], "HTTP", "lb speaks HTTP/1.1 to servers, and no HTTP/2 yet"),
     // By subject.
-    (Any, &["h1-*", "h2-*", "option *h2*", "option *h1*", "option http-drop-*", "option *http-pretend-*", "early-hint", "*early-hint", "*headers-bin", "*hdrs_bin", "ws", "proto", "option disable-h2-upgrade", "option checkcache"], "HTTP", "this part of HTTP is not built yet"),
+    (Any, &["h1-*", "h2-*", "option *h2*", "option *h1*", "option http-drop-*", "early-hint", "*early-hint", "*headers-bin", "*hdrs_bin", "ws", "proto", "option disable-h2-upgrade", "option checkcache"], "HTTP", "this part of HTTP is not built yet"),
     (Any, &["*x509*", "*jwt*", "aes_*"], "Cryptography", "this part of cryptography is not built yet"),
     (Any, &["*ssl*", "*tls*", "crt*", "ca-*", "*sni*", "*alpn*", "ciphers*", "*sigalgs", "curves", "ecdhe", "crl-file", "default-crt", "generate-certificates", "verify*", "*-verify*", "allow-0rtt", "*ocsp*", "no-ca-names", "prefer-client-ciphers", "*renegotiate", "no-verifyhost", "option httpslog"], "TLS", "this part of TLS is not built yet"),
     (Any, &["tune.h1.*glitches-threshold"], "HTTP", "lb counts glitches of HTTP/2 alone"),
@@ -89,7 +89,7 @@ const REASONS: &[Row] = &[
     (In(Class::Action), &["*"], "Actions of rules", "this action is not built yet"),
     (In(Class::Converter), &["*"], "Samples", "this converter is not built yet"),
     (In(Class::Fetch), &["*"], "Samples", "lb does not know it of a request yet"),
-    (Any, &["default-path", "acme.*"], "Processes", "this setting is not built yet"),
+    (Any, &["acme.*"], "Processes", "this setting is not built yet"),
 ];
 
 /// Why a word is refused.

@@ -381,10 +381,13 @@ fn asks_for_bound_login(response: &Response) -> bool {
         _ => return false,
     };
     let is_bound = |value: &[u8]| {
-        let scheme = value.get(..4).unwrap_or_default();
+        let scheme = value.trim_ascii_start().get(..4).unwrap_or_default();
         scheme.eq_ignore_ascii_case(b"ntlm") || scheme.eq_ignore_ascii_case(b"nego")
     };
-    response.headers.iter().any(|(header, value)| header == name && is_bound(value))
+    response
+        .headers
+        .iter()
+        .any(|(header, value)| header == name && value.split(|byte| *byte == b',').any(is_bound))
 }
 
 /// How a response's body ended too early.

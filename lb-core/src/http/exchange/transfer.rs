@@ -359,6 +359,9 @@ impl Run<'_> {
             NoResponse::Killed => (Cause::Killed, Phase::Headers, 502),
             NoResponse::TimedOut => (Cause::ServerTimeout, Phase::Headers, 504),
         };
+        if status >= 500 && cause != Cause::Killed {
+            self.exchange.count_tracked(&[(crate::table::Event::Failure, 1)]);
+        }
         self.close |= reason.is_clients();
         self.terminate(cause, phase);
         self.answer_status(status).await

@@ -1,15 +1,19 @@
 //! OTLP over HTTP.
 
 use super::Failure;
+use crate::http_client::{Request, Response};
 use crate::otel::encode::encode;
 use crate::otel::outlet::Outlet;
 use crate::otel::setup::{Encoding, Http};
 use crate::otel::span::Span;
-use crate::web::{Request, ask_with};
 use flate2::{Compression, Crc, FlushCompress};
+use serde_json::Value;
 
-/// Sends spans to a collector.
-pub(super) async fn send(outlet: &Outlet, http: &Http, spans: &[Span]) -> Result<(), Failure> {
+/// Limit on the size of a collector's response, in bytes.
+const MAX_RESPONSE: usize = 4 << 20;
+
+/// Sends spans to a collector. Returns the number of spans that the collector rejected.
+pub(super) async fn send(outlet: &Outlet, http: &Http, spans: &[Span]) -> Result<u64, Failure> {
     let mut body = encode(outlet, spans, http.encoding);
     let mut headers: Vec<(&str, &str)> =
         http.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
@@ -22,20 +26,40 @@ pub(super) async fn send(outlet: &Outlet, http: &Http, spans: &[Span]) -> Result
         Encoding::Protobuf => "application/x-protobuf",
     };
     let request = Request {
-        method: "POST",
         headers: &headers,
-        body: Some((kind, &body)),
         connector: outlet.connector.as_deref(),
-        ..Request::get(&http.url)
+        ..Request::post(&http.url, kind, &body)
     };
-    let asked = tokio::time::timeout(http.timeout, ask_with(&request)).await;
-    let answer = asked.unwrap_or_else(|_| Err("no answer in time".into())).map_err(Failure::Unreached)?;
-    match answer.status {
-        200..300 => Ok(()),
-        // What may be tried again (OTLP 1.9 "Retryable Response Codes"), and what a proxy in between says.
-        status @ (408 | 429 | 500..) => Err(Failure::Unreached(format!("status {status}"))),
-        status => Err(Failure::Refused(format!("status {status}"))),
+    let response = tokio::time::timeout(http.timeout, request.send(MAX_RESPONSE)).await;
+    let response =
+        response.unwrap_or_else(|_| Err("no answer in time".into())).map_err(Failure::Unreached)?;
+    let why = format!("status {}", response.status);
+    match (response.status, response.retry_after()) {
+        (200..300, _) => Ok(rejected_spans(&response).unwrap_or(0)),
+        // OTLP 1.9, "Retryable Response Codes".
+        (429 | 502..=504, Some(delay)) => Err(Failure::Throttled(why, delay)),
+        (429 | 502..=504, None) => Err(Failure::Unreached(why)),
+        _ => Err(Failure::Refused(why)),
     }
+}
+
+/// Reads `partial_success.rejected_spans` from an `ExportTraceServiceResponse`.
+fn rejected_spans(response: &Response) -> Option<u64> {
+    if response.header("content-type")?.starts_with("application/json") {
+        let body: Value = serde_json::from_slice(&response.body).ok()?;
+        let count = body.get("partialSuccess")?.get("rejectedSpans")?;
+        return count.as_u64().or_else(|| count.as_str()?.parse().ok());
+    }
+    // Both are field 1 of their message, which encoders write first.
+    let (_, partial_success) = varint(response.body.strip_prefix(&[0x0a])?)?;
+    varint(partial_success.strip_prefix(&[0x08])?).map(|(count, _)| count)
+}
+
+/// Splits a protobuf varint off the front of `bytes`.
+fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
+    let length = bytes.iter().take(10).position(|byte| byte & 0x80 == 0)? + 1;
+    let (digits, rest) = bytes.split_at_checked(length)?;
+    Some((digits.iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)), rest))
 }
 
 /// A body in the form of gzip (RFC 1952).

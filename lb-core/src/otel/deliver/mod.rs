@@ -24,10 +24,15 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_
 /// How long the last spans may take when the process ends.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
+/// Limit on the delay that a collector may request.
+const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
+
 /// Why spans were not taken.
 enum Failure {
     /// Nobody was there, or had time: the same is sent again.
     Unreached(String),
+    /// The collector is overloaded and requests this delay before the next attempt.
+    Throttled(String, Duration),
     /// They are not wanted as they are.
     Refused(String),
 }
@@ -154,11 +159,14 @@ impl Task {
         loop {
             let sent = match &self.outlet.exporter {
                 Exporter::Http(http) => http::send(&self.outlet, http, &self.batch).await,
-                Exporter::File(file) => self.files.write(&self.outlet, file, &self.batch),
+                Exporter::File(file) => self.files.write(&self.outlet, file, &self.batch).map(|()| 0),
             };
+            let mut delay = pause;
             match sent {
-                Ok(()) => {
-                    self.end.counts.sent.fetch_add(self.batch.len() as u64, Relaxed);
+                Ok(rejected) => {
+                    let rejected = rejected.min(self.batch.len() as u64);
+                    self.end.counts.sent.fetch_add(self.batch.len() as u64 - rejected, Relaxed);
+                    self.end.counts.dropped.fetch_add(rejected, Relaxed);
                     self.taken();
                     break;
                 }
@@ -168,12 +176,16 @@ impl Task {
                     break;
                 }
                 Err(Failure::Unreached(why)) => self.tell(&why),
+                Err(Failure::Throttled(why, requested)) => {
+                    self.tell(&why);
+                    delay = requested.clamp(pause, MAX_RETRY_AFTER);
+                }
             }
             if is_last {
                 break;
             }
             is_last = tokio::select! {
-                () = sleep(pause) => false,
+                () = sleep(delay) => false,
                 () = ended(&mut self.ends) => true,
             };
             pause = PAUSE.1.min(pause * 2);

@@ -115,7 +115,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
     fields.pass_over(HTTP_INSIDE);
     fields.refuse(HTTP_UNBUILT);
     let (url, line) = fields.text("endpoint").unwrap_or(("http://localhost:4318/v1/traces", 0));
-    if !crate::web::is_url(url) {
+    if !crate::http_client::is_url(url) {
         fields.findings.wrong(line, format!("'endpoint' : '{url}' is no URL of http or https"));
     }
     let encoding = match fields.text("content_type") {

@@ -142,11 +142,26 @@ fn follow(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange:
         return;
     }
     let key = expr.eval(exchange).map(Sample::into_owned).and_then(|sample| of_sample(&table.spec, sample));
+    if exchange
+        .peeked
+        .as_ref()
+        .is_some_and(|peeked| peeked.take_unsettled().then(|| peeked.unsettle()).is_some())
+    {
+        // The rule runs again when more bytes have arrived.
+        return;
+    }
     let Some(key) = key else { return };
     // A request that is tracked from now on has not been counted for that key.
     let mut events = [(Event::Request, 1); 2];
     let events = match kind {
         Kind::HttpRequest => &events[..1],
+        // The frontend has counted the request before the backend's content rules run.
+        Kind::TcpContent
+            if exchange.backend.is_some()
+                && exchange.frontend.mode == haproxy_cfg_parser::model::Mode::Http =>
+        {
+            &events[..1]
+        }
         Kind::HttpResponse => match exchange.fault_of(exchange.response.status) {
             Some(fault) => {
                 events[1] = (fault, 1);

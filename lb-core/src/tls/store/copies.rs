@@ -2,7 +2,7 @@
 //! ever has it.
 
 use super::super::list::{Item, List};
-use super::super::pair::{Draft, Pair, Part};
+use super::super::pair::{Draft, Part};
 use super::super::tickets::Seeds;
 use super::edit::{Edit, Kind, Secret};
 use super::{Known, Store, lock};
@@ -185,9 +185,7 @@ impl Store {
                     }
                 }
                 let (pair, _) = draft.finish(name)?;
-                let is_longer =
-                    |known: &Arc<Pair>| known.certificate.not_after() > pair.certificate.not_after();
-                if !is_new && own == 0 && files.pair(name).is_some_and(is_longer) {
+                if !is_new && own == 0 && files.pair(name).is_some_and(|known| known.supersedes(&pair)) {
                     return Ok(false);
                 }
                 if self.updates.wants(name) {

@@ -85,6 +85,14 @@ impl Store {
         Ok(())
     }
 
+    /// Returns the paths of a `load` line's certificate and, if it has one, its separate key file.
+    pub(crate) fn paths_of(&self, section: &CrtStore, line: &CrtLoad) -> (String, Option<String>) {
+        let crt_base = section.crt_base.as_deref().or(self.defaults.crt_base.as_deref());
+        let key_base = section.key_base.as_deref().or(self.defaults.key_base.as_deref());
+        let key = line.options.iter().find(|(option, _)| *option == "key");
+        (below(crt_base, &line.crt), key.map(|(_, path)| below(key_base, path)))
+    }
+
     /// The name by which a line `load` is known.
     pub(crate) fn name_of(&self, section: &CrtStore, line: &CrtLoad) -> String {
         let base = section.crt_base.as_ref().or(self.defaults.crt_base.as_ref());

@@ -20,7 +20,7 @@ use super::context::parameters;
 use super::endpoint::Endpoint;
 use super::list::List;
 use super::made::Cache;
-use super::pair::{Draft, Pair, unix_time};
+use super::pair::{Draft, Pair};
 use super::settings::Defaults;
 use super::tickets::{Keys, Lines};
 use super::updates::Updates;
@@ -51,6 +51,8 @@ pub struct Store {
     /// Certificates that were made for clients.
     pub(crate) made: Arc<Cache>,
     pub(crate) updates: Updates,
+    /// Signals that a certificate, CA file or CRL has been replaced at run time.
+    pub(crate) changed: tokio::sync::watch::Sender<()>,
     /// Names of certificates whose keys converters may use for tokens (`jwt on`).
     for_tokens: Mutex<BTreeSet<String>>,
     /// What was left out when files were read, to be told.
@@ -201,20 +203,16 @@ impl Store {
         lock(&self.connectors).iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// From when and until when a certificate is good, in seconds.
-    pub(crate) fn validity(&self, name: &str) -> Option<(i64, i64)> {
-        let files = self.files();
-        let certificate = &files.certificates.get(name)?.pair()?.certificate;
-        Some((unix_time(certificate.not_before())?, unix_time(certificate.not_after())?))
+    pub(crate) fn certificate(&self, name: &str) -> Option<Arc<Pair>> {
+        self.files().pair(name).cloned()
     }
 
-    /// Keeps a certificate that another store has had from an authority, if it is good for longer than the file's.
+    /// Takes over an ACME certificate from the previous configuration if it supersedes the file's.
     pub(crate) fn inherit(&self, previous: &Self, name: &str) {
-        let known = previous.files().certificates.get(name).cloned();
-        if let Some(known) = known
-            && previous.validity(name).map(|(_, end)| end) > self.validity(name).map(|(_, end)| end)
+        if let Some(known) = previous.certificate(name)
+            && self.certificate(name).is_none_or(|own| known.supersedes(&own))
         {
-            self.files().certificates.insert(name.into(), known);
+            self.files().certificates.insert(name.into(), Known::Good(known));
         }
     }
 

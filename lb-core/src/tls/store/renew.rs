@@ -44,6 +44,7 @@ impl Store {
         }
         *self.files() = files;
         changes.into_iter().for_each(|change| change());
+        self.changed.send_replace(());
         Ok(())
     }
 

@@ -17,7 +17,7 @@ pub struct Style {
     pub authority: bool,
     /// `unique-id`.
     pub unique_id: bool,
-    /// `ssl`, or any of the options that imply it. This build terminates no TLS: it says so.
+    /// `ssl`, or any of the options that imply it.
     pub ssl: bool,
 }
 
@@ -43,8 +43,8 @@ impl Style {
     }
 }
 
-/// TLS details of a connection without TLS: no flag, verified.
-const NO_TLS: [u8; 5] = [0; 5];
+/// The SSL TLV of a connection without TLS: no client flags, and "not verified".
+const NO_TLS: [u8; 5] = [0, 0, 0, 0, 1];
 
 /// Writes the header for a connection of these addresses; none: it speaks for nobody. `value` knows values by type, and
 /// `further` are those that come behind them.
@@ -101,7 +101,7 @@ pub fn write<'a>(
         push(*kind, value, out);
     }
     if style.ssl {
-        push(tlv::SSL, &NO_TLS, out);
+        push(tlv::SSL, value(tlv::SSL).unwrap_or(&NO_TLS), out);
     }
     let length = u16::try_from(out.len() - start - FIXED).unwrap_or(u16::MAX);
     put(out, start + 14, &length.to_be_bytes());

@@ -38,26 +38,27 @@ impl Filter {
         let mut filter = Self::default();
         let mut words = call.args.iter().map(String::as_str);
         while let Some(word) = words.next() {
-            let mut argument = |what: &str| words.next().ok_or_else(|| format!("Expects {what}."));
+            let mut argument = |missing: &'static str| words.next().ok_or(missing);
             match word {
+                "help" => return Err(format!("Usage: {}", SESS.usage)),
                 "all" => filter.detailed = true,
                 "older" => {
-                    let age = argument("a minimum age (in seconds by default)")?;
+                    let age = argument("Expects a minimum age (in seconds by default).")?;
                     filter.older = milliseconds(age).ok_or("Invalid age.")?;
                     filter.detailed = true;
                 }
                 "frontend" => {
-                    let name = argument("a frontend name")?;
+                    let name = argument("Missing frontend name.")?;
                     call.plan.frontends.iter().find(|known| known.name == name).ok_or("No such frontend.")?;
                     filter.frontend = Some(name.to_owned());
                 }
                 "backend" => {
-                    let name = argument("a backend name")?;
+                    let name = argument("Missing backend name.")?;
                     call.plan.backends.find(name).ok_or("No such backend.")?;
                     filter.backend = Some(name.to_owned());
                 }
                 "server" => {
-                    let names = argument("a server name")?.split_once('/');
+                    let names = argument("Missing server name.")?.split_once('/');
                     let (backend, server) = names.ok_or("Require 'backend/server'.")?;
                     call.plan
                         .backends
@@ -69,7 +70,8 @@ impl Filter {
                     (filter.backend, filter.server) = (Some(backend.to_owned()), Some(server.to_owned()));
                 }
                 word => {
-                    filter.id = Some(id(word).ok_or("Unsupported option, try 'help' for more info.")?);
+                    let unsupported = || format!("Unsupported option '{word}', try 'help' for more info.");
+                    filter.id = Some(id(word).ok_or_else(unsupported)?);
                     filter.detailed = true;
                 }
             }

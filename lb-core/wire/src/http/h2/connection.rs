@@ -155,6 +155,10 @@ impl Connection {
             self.out.clear();
             self.out.shrink_to(PAYLOAD);
             (self.sent, self.last_data) = (0, None);
+        } else if self.sent >= 4 * ROOM {
+            // A peer that always leaves something unread must not make the buffer grow.
+            self.out.drain(..self.sent);
+            (self.sent, self.last_data) = (0, None);
         }
         if self.crowded && !self.is_full() {
             self.crowded = false;

@@ -1,0 +1,84 @@
+//! Membership changes. The leader performs them; a follower forwards them to the leader.
+
+use super::network::{Answer, Request, ask};
+use super::node::DECIDE;
+use super::{Error, Raft, Role, Seat, Status};
+use crate::runtime::timeout;
+use crate::state::{Member, NodeId};
+use crate::transport::{self, Caller, Link};
+use openraft::ChangeMembers;
+use openraft::async_runtime::WatchReceiver;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Time allowed for a new node to copy the log and become a voter.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Adds `member` as a voter, replacing any voter of the same name. Leader only.
+pub(super) async fn admit(raft: &Raft, caller: &Caller, member: Member) -> Result<NodeId, Error> {
+    let mut link = Link::new(caller.clone(), member.clone());
+    let census = match ask(&mut link, None, Request::Census, DECIDE).await {
+        Ok(Answer::Census(census)) => census,
+        Ok(_) => return Err(failed("an answer to another request")),
+        Err(error) => return Err(failed(format!("{}: {error}", member.name))),
+    };
+    let seats = Status::of(&raft.metrics().borrow_watched()).seats;
+    // A node that was still a learner when a leader was lost may be added again.
+    if !census.empty && seats.iter().all(|seat| seat.node != census.node) {
+        return Err(failed(format!("{} is in another cluster, or was removed", member.name)));
+    }
+    let is_replaced = |seat: &Seat| seat.member.name == member.name && seat.node != census.node;
+    let voters = seats.iter().filter(|seat| seat.voter && !is_replaced(seat)).map(|seat| seat.node);
+    let voters = voters.chain([census.node]).collect();
+    let change = async {
+        raft.add_learner(census.node, member, true).await.map_err(failed)?;
+        raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), false).await.map_err(failed)
+    };
+    match timeout(CATCH_UP_TIMEOUT, change).await {
+        Ok(result) => result.map(|_| census.node),
+        Err(_) => Err(failed(format!("it is not done after {} s", CATCH_UP_TIMEOUT.as_secs()))),
+    }
+}
+
+/// Removes a voter. Leader only.
+pub(super) async fn remove(raft: &Raft, node: NodeId) -> Result<(), Error> {
+    let change = ChangeMembers::RemoveVoters(BTreeSet::from([node]));
+    match timeout(DECIDE, raft.change_membership(change, false)).await {
+        Ok(result) => result.map(drop).map_err(failed),
+        Err(_) => Err(failed(format!("no majority within {} s", DECIDE.as_secs()))),
+    }
+}
+
+/// Returns the leader if it is another node.
+pub(super) fn remote_leader(status: &Status) -> Option<&Seat> {
+    status.seats.iter().find(|seat| status.role != Role::Leader && Some(seat.node) == status.leader)
+}
+
+/// Sends a change to `leader`. Returns the id of the node that was added or removed.
+pub(super) async fn forward(caller: &Caller, leader: &Seat, request: Request) -> Result<NodeId, Error> {
+    let mut link = Link::new(caller.clone(), leader.member.clone());
+    let name = &leader.member.name;
+    match ask(&mut link, Some(leader.node), request, CATCH_UP_TIMEOUT + 2 * DECIDE).await {
+        Ok(Answer::MembershipChanged(node)) => Ok(node),
+        Ok(Answer::Vain(why)) => Err(failed(why)),
+        Ok(_) => Err(failed("an answer to another request")),
+        // Versions before 0.3 cannot decode the request.
+        Err(transport::Error::Refused(_)) => {
+            Err(failed(format!("the leader refuses a forwarded change; run the command on {name}")))
+        }
+        Err(error) => Err(failed(format!("{name}: {error}"))),
+    }
+}
+
+/// Converts the result of a forwarded change to the leader's response.
+pub(super) fn response(result: Result<NodeId, Error>) -> Answer {
+    match result {
+        Ok(node) => Answer::MembershipChanged(node),
+        Err(Error::NotCommitted(why)) => Answer::Vain(why),
+        Err(error) => Answer::Vain(error.to_string()),
+    }
+}
+
+fn failed(why: impl std::fmt::Display) -> Error {
+    Error::NotCommitted(why.to_string())
+}

@@ -1,0 +1,55 @@
+//! ACME Renewal Information (RFC 9773): the CA suggests when to renew, for example before a revocation.
+
+use super::Section;
+use super::order::MAX_RESPONSE;
+use super::schedule::Suggestion;
+use crate::clock::unix_seconds;
+use crate::http_client::{Request, Response};
+use crate::tls::encode;
+use openssl::x509::X509Ref;
+use serde_json::Value;
+
+/// Poll interval in seconds when the CA names none, and the bounds for the one it names.
+const DEFAULT_INTERVAL: u64 = 6 * 3600;
+const INTERVAL_BOUNDS: (u64, u64) = (60, 86_400);
+
+/// Builds a certificate's identifier from its authority key identifier and serial number.
+pub(super) fn certificate_id(certificate: &X509Ref) -> Option<String> {
+    let mut serial = certificate.serial_number().to_bn().ok()?.to_vec();
+    // The identifier holds the DER integer, whose top bit is the sign.
+    if serial.first().is_none_or(|byte| byte & 0x80 != 0) {
+        serial.insert(0, 0);
+    }
+    Some(format!("{}.{}", encode(certificate.authority_key_id()?.as_slice()), encode(&serial)))
+}
+
+/// Fetches the suggestion for the certificate `id`. Keeps the `previous` window after a failure,
+/// and the time chosen in it if the window has not moved.
+pub(super) async fn poll(section: &Section, id: String, previous: Option<((i64, i64), i64)>) -> Suggestion {
+    let response = fetch(section, &id).await;
+    let window = response.as_ref().and_then(|response| window(&response.body));
+    let moved = window.filter(|window| previous.is_none_or(|(known, _)| known != *window));
+    let interval = response
+        .and_then(|response| response.retry_after())
+        .map_or(DEFAULT_INTERVAL, |delay| delay.as_secs());
+    Suggestion {
+        id,
+        window: moved.map(|(start, end)| ((start, end), fastrand::i64(start..end))).or(previous),
+        next_poll: unix_seconds() + interval.clamp(INTERVAL_BOUNDS.0, INTERVAL_BOUNDS.1).cast_signed(),
+    }
+}
+
+async fn fetch(section: &Section, id: &str) -> Option<Response> {
+    let get = async |url: &str| {
+        let request = Request { connector: section.connector.as_deref(), ..Request::get(url) };
+        request.send(MAX_RESPONSE).await.ok().filter(|response| response.status == 200)
+    };
+    let directory: Value = serde_json::from_slice(&get(&section.directory).await?.body).ok()?;
+    get(&format!("{}/{id}", directory.get("renewalInfo")?.as_str()?.trim_end_matches('/'))).await
+}
+
+fn window(body: &[u8]) -> Option<(i64, i64)> {
+    let body: Value = serde_json::from_slice(body).ok()?;
+    let time = |name: &str| body.get("suggestedWindow")?.get(name)?.as_str()?.parse::<jiff::Timestamp>().ok();
+    Some((time("start")?.as_second(), time("end")?.as_second())).filter(|(start, end)| start < end)
+}

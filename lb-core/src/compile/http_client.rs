@@ -1,0 +1,70 @@
+//! The `httpclient.*` settings, and TLS configurations for lb's own requests.
+
+use super::Context;
+use super::tls::session;
+use crate::http_client::{NameSources, Settings};
+use crate::resolve::{Families, Lookup, Resolvers};
+use crate::tls::{Connector, Names, Spoken};
+use haproxy_cfg_parser::model::{Place, ServerLine};
+use std::path::Path;
+use std::sync::Arc;
+
+/// Compiles the settings. `needs_tls` loads the default authorities, which takes milliseconds.
+pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &mut Context<'_>) -> Settings {
+    let global = &context.config.global;
+    let (config, place) = (&global.http_client, global.place.clone().unwrap_or_default());
+    let read =
+        |path: &str| String::from_utf8_lossy(&context.file(Path::new(path)).unwrap_or_default()).into_owned();
+    let mut names = NameSources::new(&read("/etc/hosts"), &read("/etc/resolv.conf"));
+    if !config.resolvers_disabled {
+        let id = config.resolvers_id.as_deref().unwrap_or("default");
+        names.resolvers = resolvers.iter().find(|section| section.config.name == id).cloned();
+        if names.resolvers.is_none() && id != "default" {
+            context.error(&place, format!("'httpclient.resolvers.id' : can't find resolvers '{id}'."));
+        }
+        names.falls_back_to_libc = id == "default" && global.chroot.is_none();
+    }
+    names.families = Families::of(global);
+    if config.prefers_ipv6 {
+        names.prefer = Lookup::Ipv6First;
+    }
+    let is_explicit = config.ca_file.is_some();
+    let connector = match (needs_tls || is_explicit).then(|| connector(&place, None, None, context)) {
+        Some(Err(why)) if is_explicit => {
+            context.error(&place, format!("'httpclient.ssl.ca-file' : {why}"));
+            None
+        }
+        // A system without authorities can still use plain HTTP.
+        compiled => compiled.and_then(Result::ok),
+    };
+    let defaults = Settings::default();
+    Settings {
+        names,
+        connect_timeout: config.connect_timeout.unwrap_or(defaults.connect_timeout),
+        retries: config.retries.unwrap_or(defaults.retries),
+        connector,
+    }
+}
+
+/// Compiles a TLS configuration. `ca_file` and `verify` override the `httpclient.ssl.*` settings;
+/// naming a CA file implies verification.
+///
+/// # Errors
+/// The authorities cannot be loaded.
+pub(super) fn connector(
+    place: &Place,
+    ca_file: Option<&str>,
+    verify: Option<bool>,
+    context: &mut Context<'_>,
+) -> Result<Arc<Connector>, String> {
+    let config = &context.config.global.http_client;
+    let others = if verify.unwrap_or(ca_file.is_some() || !config.skips_verification) {
+        let ca_file = ca_file.or(config.ca_file.as_deref()).unwrap_or("@system-ca");
+        vec![("ca-file", vec![ca_file.to_owned()]), ("verify", vec!["required".to_owned()])]
+    } else {
+        vec![("verify", vec!["none".to_owned()])]
+    };
+    let line = ServerLine { ssl: true, others, ..ServerLine::blank(place.clone()) };
+    let names = Names { omits_ip_sni: true, ..Names::default() };
+    session(&line, names, Spoken { in_traffic: true, in_checks: false }, context)
+}

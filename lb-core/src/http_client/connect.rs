@@ -1,0 +1,95 @@
+//! Opens the connection for a request, trying every address of the host.
+
+use super::url::Url;
+use super::{Request, Settings};
+use crate::connect::{ConnectError, Hello, NotOpened, Opening, Route};
+use crate::net::{Deadline, Io, ServerAddress};
+use crate::resolve::Lookup;
+use crate::tls::Connector;
+use socket2::{SockRef, TcpKeepalive};
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+/// Detects a peer that has vanished during a long poll after 25 seconds.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_secs(10))
+    .with_interval(Duration::from_secs(5))
+    .with_retries(3);
+/// Pause between two rounds over all addresses.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) -> Result<Io, String> {
+    let connector = match request.connector.or(settings.connector.as_deref()) {
+        _ if !url.is_https => None,
+        None => return Err(format!("no certificate authorities are loaded for https://{}", url.authority())),
+        connector => connector,
+    };
+    let dial =
+        async |address: ServerAddress| dial(address, &url.host, connector, settings.connect_timeout).await;
+    if let Some(path) = request.socket {
+        return dial(ServerAddress::Unix(path.into())).await.map_err(|error| describe(path, &error));
+    }
+    let families = match settings.names.prefer {
+        Lookup::Ipv4First => [Lookup::Ipv4First, Lookup::Ipv6First],
+        Lookup::Ipv6First => [Lookup::Ipv6First, Lookup::Ipv4First],
+    };
+    let mut first_error = None;
+    for round in 0..=settings.retries {
+        if round > 0 {
+            tokio::time::sleep(RETRY_DELAY).await;
+        }
+        let mut tried = Vec::new();
+        for family in families {
+            for ip in settings.names.resolve(&url.host, family).await {
+                if tried.contains(&ip) {
+                    continue;
+                }
+                tried.push(ip);
+                match dial(ServerAddress::Inet(SocketAddr::new(ip, url.port))).await {
+                    Ok(io) => {
+                        // Without keepalive the caller's timeout still ends the request.
+                        let _ = SockRef::from(&io.fd()).set_tcp_keepalive(&KEEPALIVE);
+                        return Ok(io);
+                    }
+                    Err(error) => drop(first_error.get_or_insert(error)),
+                }
+            }
+            if tried.is_empty() {
+                return Err(format!("cannot resolve '{}'", url.host));
+            }
+        }
+        // A rejected certificate does not get better by retrying.
+        if matches!(first_error, Some(NotOpened::Session(_))) {
+            break;
+        }
+    }
+    Err(first_error.map_or_else(String::new, |error| describe(&url.authority(), &error)))
+}
+
+async fn dial(
+    address: ServerAddress,
+    host: &str,
+    connector: Option<&Connector>,
+    timeout: Duration,
+) -> Result<Io, NotOpened> {
+    let mut deadline = Deadline::default();
+    deadline.after(Instant::now(), Some(timeout));
+    let name = Some(host.trim_end_matches('.').to_owned());
+    let tls = connector.map(|connector| Hello { connector, name, protocols: None, hurries: false });
+    let opening = Opening { tls, ..Opening::plain(Route::straight(address)) };
+    opening.make(b"", &mut deadline).await.map(|(io, _)| io)
+}
+
+fn describe(peer: &str, error: &NotOpened) -> String {
+    let reason = match error {
+        NotOpened::Connection(ConnectError::Refused(error) | ConnectError::Resource(error)) => {
+            error.to_string()
+        }
+        NotOpened::Connection(ConnectError::Timeout | ConnectError::Proxy(_)) => "timed out".into(),
+        NotOpened::Session(failure) => {
+            let failure = &failure.why;
+            failure.of_server().map_or_else(|| failure.to_string(), |fault| fault.text.to_owned())
+        }
+    };
+    format!("cannot connect to {peer}: {reason}")
+}

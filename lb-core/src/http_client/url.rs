@@ -1,0 +1,112 @@
+//! Parsing of `http` and `https` URLs.
+
+/// An absolute URL without user information or fragment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Url {
+    pub(super) is_https: bool,
+    /// Lower-case host name or IP address, without brackets.
+    pub(super) host: String,
+    pub(super) port: u16,
+    /// Path and query.
+    pub(super) target: String,
+}
+
+impl Url {
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        if text.bytes().any(|byte| byte <= b' ' || byte == 0x7f) {
+            return None;
+        }
+        let (scheme, rest) = text.split('#').next()?.split_once("://")?;
+        let is_https = scheme.eq_ignore_ascii_case("https");
+        if !is_https && !scheme.eq_ignore_ascii_case("http") {
+            return None;
+        }
+        let (authority, target) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));
+        let (host, port) = match authority.rsplit_once(':').filter(|(_, port)| !port.ends_with(']')) {
+            Some((host, port)) => (host, port.parse().ok()?),
+            None => (authority, default_port(is_https)),
+        };
+        let host = host.trim_matches(['[', ']']).to_ascii_lowercase();
+        let target = if target.starts_with('/') { target.to_owned() } else { format!("/{target}") };
+        (!host.is_empty() && !host.contains('@')).then_some(Self { is_https, host, port, target })
+    }
+
+    /// Returns the value of the `Host` header.
+    pub(super) fn authority(&self) -> String {
+        let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
+        if self.port == default_port(self.is_https) { host } else { format!("{host}:{}", self.port) }
+    }
+
+    /// Resolves the value of a `Location` header against this URL.
+    pub(super) fn join(&self, location: &str) -> Option<Self> {
+        let scheme = if self.is_https { "https" } else { "http" };
+        let first_segment = location.split(['/', '?', '#']).next().unwrap_or_default();
+        let path = self.target.split('?').next().unwrap_or_default();
+        let base = match location.as_bytes() {
+            _ if first_segment.contains(':') => return Self::parse(location),
+            [b'/', b'/', ..] => return Self::parse(&format!("{scheme}:{location}")),
+            [b'/', ..] => "",
+            [b'?', ..] => path,
+            _ => path.trim_end_matches(|c| c != '/'),
+        };
+        Self::parse(&format!("{scheme}://{}{base}{location}", self.authority()))
+    }
+
+    pub(super) fn has_origin_of(&self, other: &Self) -> bool {
+        (self.is_https, &self.host, self.port) == (other.is_https, &other.host, other.port)
+    }
+}
+
+fn default_port(is_https: bool) -> u16 {
+    if is_https { 443 } else { 80 }
+}
+
+/// Returns whether the client can send requests to `text`.
+pub(crate) fn is_url(text: &str) -> bool {
+    Url::parse(text).is_some()
+}
+
+/// Percent-encodes `text` for use as a query value.
+pub(crate) fn encode_query(text: &str) -> String {
+    let encode = |byte: u8| match byte {
+        b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' | b'~' => char::from(byte).to_string(),
+        _ => format!("%{byte:02X}"),
+    };
+    text.bytes().map(encode).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn parses_urls() {
+        let parts = |text| Url::parse(text).map(|url| (url.authority(), url.port, url.target));
+        assert_eq!(parts("https://A.test/dir?x#y"), Some(("a.test".into(), 443, "/dir?x".into())));
+        assert_eq!(parts("http://[::1]:14000"), Some(("[::1]:14000".into(), 14000, "/".into())));
+        assert_eq!(parts("http://[::1]?a"), Some(("[::1]".into(), 80, "/?a".into())));
+        for invalid in ["ftp://a/b", "a", "https:///x", "http://a/b\r\nc", "http://a:x/", "http://u@a/"] {
+            assert_eq!(parts(invalid), None, "{invalid}");
+        }
+    }
+
+    #[test]
+    fn resolves_redirect_locations() {
+        let base = Url::parse("https://a.test:8/x/y?q=/1").unwrap();
+        for (location, expected) in [
+            ("z", "https://a.test:8/x/z"),
+            ("/z?u=http://b", "https://a.test:8/z?u=http://b"),
+            ("?r", "https://a.test:8/x/y?r"),
+            ("//b.test/z", "https://b.test/z"),
+            ("http://b.test", "http://b.test/"),
+        ] {
+            assert_eq!(base.join(location), Url::parse(expected), "{location}");
+        }
+    }
+
+    #[test]
+    fn encodes_query_values() {
+        assert_eq!(encode_query("{\"a\":[\"b=c\"]}"), "%7B%22a%22%3A%5B%22b%3Dc%22%5D%7D");
+    }
+}

@@ -1,0 +1,206 @@
+//! File access on behalf of a worker that runs under `chroot` or `user`.
+//!
+//! The monitor process keeps its privileges and serves the worker's requests on a socket pair. It
+//! only touches paths that its own copy of the configuration grants, so a compromised worker gains
+//! no access to other files. A process without a monitor accesses the files directly.
+
+use std::collections::HashSet;
+use std::fs::{self, File, OpenOptions};
+use std::io::{self, Read, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::net::UnixStream;
+use std::path::Path;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+
+/// Limit on the size of a file and of a message, in bytes.
+pub(crate) const MAX_SIZE: u64 = 4 << 20;
+
+/// The worker's end of the socket pair.
+static MONITOR: OnceLock<Mutex<UnixStream>> = OnceLock::new();
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Operation {
+    Read,
+    /// Writes a file that must not exist yet.
+    Create,
+    /// Writes a file, replacing any previous one.
+    Replace,
+}
+
+/// The operations that a configuration needs, by path.
+#[derive(Clone, Debug, Default)]
+pub struct Grants(pub(crate) HashSet<(Operation, String)>);
+
+/// Routes this process's file operations through the [`Broker`] at the other end of `socket`.
+pub fn connect(socket: UnixStream) {
+    MONITOR.get_or_init(|| Mutex::new(socket));
+}
+
+/// Reads a file as this process sees it, or else through the monitor.
+pub(crate) async fn read(path: &str) -> io::Result<Vec<u8>> {
+    let path = path.to_owned();
+    let read = move || {
+        read_file(Path::new(&path)).or_else(|error| match MONITOR.get() {
+            Some(monitor) => call(monitor, Operation::Read, &path, &[]),
+            None => Err(error),
+        })
+    };
+    tokio::task::spawn_blocking(read).await?
+}
+
+/// Writes a file atomically and durably, with mode 0600.
+pub(crate) async fn write(operation: Operation, path: &str, content: Vec<u8>) -> io::Result<()> {
+    let path = path.to_owned();
+    let write = move || match MONITOR.get() {
+        Some(monitor) => call(monitor, operation, &path, &content),
+        None => execute(operation, Path::new(&path), &content),
+    };
+    tokio::task::spawn_blocking(write).await?.map(drop)
+}
+
+fn call(
+    monitor: &Mutex<UnixStream>,
+    operation: Operation,
+    path: &str,
+    content: &[u8],
+) -> io::Result<Vec<u8>> {
+    let mut socket = monitor.lock().unwrap_or_else(PoisonError::into_inner);
+    send(&mut socket, operation as u8, path.as_bytes())?;
+    send(&mut socket, 0, content)?;
+    match receive(&mut socket)? {
+        (0, content) => Ok(content),
+        (_, reason) => Err(io::Error::other(String::from_utf8_lossy(&reason).into_owned())),
+    }
+}
+
+/// The monitor's side. Its thread starts with the first configuration that grants anything.
+#[derive(Debug)]
+pub struct Broker {
+    socket: Option<UnixStream>,
+    grants: Arc<Mutex<Grants>>,
+}
+
+impl Broker {
+    /// Returns a broker and the socket to pass to [`connect`] in the worker.
+    pub fn pair() -> io::Result<(Self, UnixStream)> {
+        let (ours, theirs) = UnixStream::pair()?;
+        Ok((Self { socket: Some(ours), grants: Arc::default() }, theirs))
+    }
+
+    /// Adds `grants`, before the worker switches to the configuration that needs them.
+    pub fn extend(&mut self, grants: &Grants) -> io::Result<()> {
+        self.grants.lock().unwrap_or_else(PoisonError::into_inner).0.extend(grants.0.iter().cloned());
+        if let Some(mut socket) = self.socket.take_if(|_| !grants.0.is_empty()) {
+            let grants = Arc::clone(&self.grants);
+            let serve = move || while serve(&mut socket, &grants).is_ok() {};
+            std::thread::Builder::new().name("lb-files".into()).spawn(serve)?;
+        }
+        Ok(())
+    }
+
+    /// Revokes everything except `grants`, once the worker has switched.
+    pub fn restrict(&self, grants: Grants) {
+        *self.grants.lock().unwrap_or_else(PoisonError::into_inner) = grants;
+    }
+}
+
+/// Serves one request. Fails when the worker has gone.
+fn serve(socket: &mut UnixStream, grants: &Mutex<Grants>) -> io::Result<()> {
+    let ((tag, path), (_, content)) = (receive(socket)?, receive(socket)?);
+    let operations = [Operation::Read, Operation::Create, Operation::Replace];
+    let request = operations.into_iter().find(|one| *one as u8 == tag).zip(String::from_utf8(path).ok());
+    let granted =
+        request.filter(|request| grants.lock().unwrap_or_else(PoisonError::into_inner).0.contains(request));
+    let result = match granted {
+        Some((operation, path)) => execute(operation, Path::new(&path), &content),
+        None => Err(io::Error::other("the configuration does not name this file")),
+    };
+    match result {
+        Ok(content) => send(socket, 0, &content),
+        Err(error) => send(socket, 1, error.to_string().as_bytes()),
+    }
+}
+
+fn send(socket: &mut UnixStream, tag: u8, payload: &[u8]) -> io::Result<()> {
+    socket.write_all(&[&[tag][..], &(payload.len() as u64).to_le_bytes(), payload].concat())
+}
+
+fn receive(socket: &mut UnixStream) -> io::Result<(u8, Vec<u8>)> {
+    let mut header = [0; 9];
+    socket.read_exact(&mut header)?;
+    let [tag, length @ ..] = header;
+    let length = Some(u64::from_le_bytes(length)).filter(|length| *length <= MAX_SIZE);
+    let mut payload = vec![0; length.ok_or(io::ErrorKind::InvalidData)? as usize];
+    socket.read_exact(&mut payload)?;
+    Ok((tag, payload))
+}
+
+fn execute(operation: Operation, path: &Path, content: &[u8]) -> io::Result<Vec<u8>> {
+    match operation {
+        Operation::Read => read_file(path),
+        Operation::Create | Operation::Replace => write_file(operation, path, content).map(|()| Vec::new()),
+    }
+}
+
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
+    // Opening a FIFO must not block the only thread that serves requests.
+    let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
+    let mut content = Vec::new();
+    if file.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
+        return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_SIZE >> 20)));
+    }
+    Ok(content)
+}
+
+fn write_file(operation: Operation, path: &Path, content: &[u8]) -> io::Result<()> {
+    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    // `crt DIRECTORY` skips names with a leading dot. `create_new` never follows a symbolic link.
+    let temporary = directory.join(format!(".lb-{:016x}.tmp", fastrand::u64(..)));
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+    if let Ok(previous) = fs::symlink_metadata(path) {
+        // Only root can keep the owner; for any other user the new file stays that user's.
+        let _ = fchown(&file, Some(previous.uid()), Some(previous.gid()));
+    }
+    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| match operation {
+        Operation::Create => fs::hard_link(&temporary, path),
+        _ => fs::rename(&temporary, path),
+    });
+    // Already gone after a successful rename.
+    let _ = fs::remove_file(&temporary);
+    written?;
+    File::open(directory)?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    #[test]
+    fn the_broker_only_performs_granted_operations() {
+        let home = tempfile::tempdir().unwrap();
+        let path = |name: &str| home.path().join(name).to_str().unwrap().to_owned();
+        let (mut broker, socket) = Broker::pair().unwrap();
+        let socket = Mutex::new(socket);
+        let grants = Grants([(Operation::Replace, path("crt")), (Operation::Create, path("key"))].into());
+        broker.extend(&grants).unwrap();
+        for content in ["first", "second"] {
+            call(&socket, Operation::Replace, &path("crt"), content.as_bytes()).unwrap();
+            assert_eq!(fs::read_to_string(path("crt")).unwrap(), content);
+        }
+        assert_eq!(fs::metadata(path("crt")).unwrap().mode() & 0o777, 0o600);
+        call(&socket, Operation::Create, &path("key"), b"first").unwrap();
+        for (operation, name) in [
+            (Operation::Create, "key"),
+            (Operation::Replace, "key"),
+            (Operation::Read, "crt"),
+            (Operation::Replace, "other"),
+        ] {
+            call(&socket, operation, &path(name), b"second").unwrap_err();
+        }
+        assert_eq!(fs::read_to_string(path("key")).unwrap(), "first");
+        assert_eq!(fs::read_dir(home.path()).unwrap().count(), 2);
+        broker.restrict(Grants::default());
+        call(&socket, Operation::Replace, &path("crt"), b"third").unwrap_err();
+    }
+}

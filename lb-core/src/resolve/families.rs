@@ -1,0 +1,32 @@
+//! `dns-accept-family`: the address families that name resolution may return.
+
+use haproxy_cfg_parser::model::Global;
+use std::net::{IpAddr, Ipv6Addr, UdpSocket};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Families {
+    Both,
+    Ipv4,
+    Ipv6,
+}
+
+impl Families {
+    pub(crate) fn of(global: &Global) -> Self {
+        let has = |word: &str| global.dns_families.iter().any(|family| family == word);
+        match (has("ipv4") || has("auto"), has("ipv6") || (has("auto") && has_ipv6_route())) {
+            (true, false) => Self::Ipv4,
+            (false, true) => Self::Ipv6,
+            _ => Self::Both,
+        }
+    }
+
+    pub(crate) fn accepts(self, ip: IpAddr) -> bool {
+        self != if ip.is_ipv4() { Self::Ipv6 } else { Self::Ipv4 }
+    }
+}
+
+/// Checks for a route to the global IPv6 range. Connecting a UDP socket sends no packet.
+fn has_ipv6_route() -> bool {
+    let global = Ipv6Addr::new(0x2001, 0, 0, 0, 0, 0, 0, 0);
+    UdpSocket::bind((Ipv6Addr::UNSPECIFIED, 0)).and_then(|socket| socket.connect((global, 53))).is_ok()
+}

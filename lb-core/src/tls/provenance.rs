@@ -1,0 +1,37 @@
+//! The ACME order that produced a certificate, kept as a comment in its PEM text.
+//!
+//! The comment travels with the certificate to disk and to other nodes, so that any node can
+//! decide after a restart whether the configuration still asks for the same certificate.
+
+const PREFIX: &str = "# acme: ";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Provenance {
+    /// URL of the ACME directory.
+    pub(crate) directory: String,
+    /// The ordered names, sorted.
+    pub(crate) domains: Vec<String>,
+}
+
+impl Provenance {
+    pub(crate) fn new(directory: &str, domains: &[String]) -> Self {
+        let mut domains = domains.to_vec();
+        domains.sort();
+        Self { directory: directory.to_owned(), domains }
+    }
+
+    /// Parses the comment on the first line of a PEM text.
+    pub(super) fn parse(pem: &[u8]) -> Option<Self> {
+        let line = pem.strip_prefix(PREFIX.as_bytes())?.split(|byte| *byte == b'\n').next()?;
+        let (directory, domains) = str::from_utf8(line).ok()?.trim_end().split_once(' ')?;
+        Some(Self {
+            directory: directory.to_owned(),
+            domains: domains.split(',').map(str::to_owned).collect(),
+        })
+    }
+
+    /// Formats the comment, including its line feed.
+    pub(crate) fn comment(&self) -> String {
+        format!("{PREFIX}{} {}\n", self.directory, self.domains.join(","))
+    }
+}
