@@ -87,6 +87,41 @@ pub(crate) fn own(fd: RawFd) -> OwnedFd {
     unsafe { OwnedFd::from_raw_fd(fd) }
 }
 
+unsafe extern "C" {
+    fn d2i_X509_AUX(
+        out: *mut *mut openssl_sys::X509,
+        der: *mut *const u8,
+        length: libc::c_long,
+    ) -> *mut openssl_sys::X509;
+    fn i2d_X509_AUX(certificate: *const openssl_sys::X509, out: *mut *mut u8) -> libc::c_int;
+}
+
+/// Parses a certificate that is followed by its trusted and rejected uses, which verification then enforces.
+pub(crate) fn certificate_with_trust(der: &[u8]) -> Result<X509, ErrorStack> {
+    let (mut start, length) = (der.as_ptr(), libc::c_long::try_from(der.len()).unwrap_or(0));
+    // SAFETY: the library reads at most `length` bytes of `der` and returns a new certificate or null.
+    let certificate = unsafe { d2i_X509_AUX(std::ptr::null_mut(), &raw mut start, length) };
+    if certificate.is_null() {
+        return Err(ErrorStack::get());
+    }
+    // SAFETY: the pointer is valid and nothing else owns it.
+    Ok(unsafe { <X509 as foreign_types::ForeignType>::from_ptr(certificate) })
+}
+
+/// Encodes a certificate together with its trust settings, if it has any.
+pub(crate) fn der_with_trust(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
+    // SAFETY: with a null buffer the library only computes the length.
+    let length = unsafe { i2d_X509_AUX(certificate.as_ptr(), std::ptr::null_mut()) };
+    let mut der = vec![0; usize::try_from(length).map_err(|_| ErrorStack::get())?];
+    let mut end = der.as_mut_ptr();
+    // SAFETY: `der` has the length that the library has just computed for this immutable certificate.
+    if unsafe { i2d_X509_AUX(certificate.as_ptr(), &raw mut end) } == length {
+        Ok(der)
+    } else {
+        Err(ErrorStack::get())
+    }
+}
+
 /// Adds a list of revoked certificates to a store.
 pub(crate) fn add_revoked(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -> Result<(), ErrorStack> {
     // SAFETY: both are alive, and the store counts its own reference to the list.

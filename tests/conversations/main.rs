@@ -14,7 +14,10 @@ mod known;
 mod message;
 mod peer;
 mod shrink;
+mod sites;
 mod stage;
+#[path = "../support/mod.rs"]
+mod support;
 
 use known::Known;
 use lb_harness::{Chance, debian};

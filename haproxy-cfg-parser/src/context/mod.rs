@@ -38,6 +38,8 @@ pub(crate) struct Cx<'w> {
     pub(crate) templated: u32,
     /// Bytes that environment variables have added to lines so far.
     pub(crate) expanded: usize,
+    /// The mode and the argument of the last `default-path` line.
+    pub(crate) default_path: Option<(String, String)>,
     /// The line being read.
     pub(crate) place: Place,
     /// A section that is not `global` has begun: some keywords come too late.
@@ -110,6 +112,7 @@ impl<'w> Cx<'w> {
             place: Place { file: "".into(), line: 0 },
             after_global: false,
             templated: 0,
+            default_path: None,
             expanded: 0,
             section: "",
             lua: false,
@@ -332,6 +335,19 @@ impl<'w> Cx<'w> {
 
     /// Reads a file that the configuration names.
     pub(crate) fn read(&self, path: &str) -> std::io::Result<Vec<u8>> {
-        self.world.read(&self.config.global.default_directory(&self.place.file).join(path))
+        self.world.read(&self.config.global.default_directory(&self.place).join(path))
+    }
+
+    /// Records the directory that the `default-path` mode selects from the current line on.
+    pub(crate) fn apply_default_path(&mut self) {
+        let Some((mode, origin)) = &self.default_path else { return };
+        let of_file = std::path::Path::new(&*self.place.file).parent().unwrap_or("".as_ref());
+        let directory = match mode.as_str() {
+            "config" => of_file.to_owned(),
+            "parent" => of_file.join(".."),
+            "origin" => origin.into(),
+            _ => std::path::PathBuf::new(),
+        };
+        self.config.global.default_paths.push((self.place.clone(), directory));
     }
 }

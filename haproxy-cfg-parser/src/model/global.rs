@@ -100,26 +100,22 @@ pub struct Global {
     /// The words of `dns-accept-family`.
     #[doc(hidden)]
     pub dns_families: Vec<String>,
-    /// The mode and the path of `default-path`.
+    /// From which line on `default-path` selects which directory. Every file after the first
+    /// `default-path` line has an entry for its start.
     #[doc(hidden)]
-    pub default_path: (String, String),
+    pub default_paths: Vec<(Place, std::path::PathBuf)>,
     /// The options of `unix-bind`, as pairs of name and value.
     #[doc(hidden)]
     pub unix_bind: Vec<(String, String)>,
 }
 
 impl Global {
-    /// Returns the directory in which relative file names of the configuration file `file` start.
+    /// Returns the directory in which relative file names of the line at `place` start.
     #[doc(hidden)]
-    pub fn default_directory(&self, file: &str) -> std::path::PathBuf {
-        let directory =
-            std::path::Path::new(file).parent().map(std::path::Path::to_owned).unwrap_or_default();
-        match self.default_path.0.as_str() {
-            "config" => directory,
-            "parent" => directory.join(".."),
-            "origin" => self.default_path.1.clone().into(),
-            _ => std::path::PathBuf::new(),
-        }
+    pub fn default_directory(&self, place: &Place) -> &std::path::Path {
+        let entry =
+            self.default_paths.iter().rfind(|(from, _)| from.file == place.file && from.line <= place.line);
+        entry.map_or("".as_ref(), |(_, directory)| directory)
     }
 }
 

@@ -59,8 +59,9 @@ fn read(cx: &mut Cx<'_>, sources: &[Source]) {
 }
 
 fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
+    cx.place = Place { file: Arc::clone(&source.name), line: 1 };
+    cx.apply_default_path();
     if source.bytes.len() > MAX_FILE_SIZE {
-        cx.place = Place { file: Arc::clone(&source.name), line: 1 };
         let (here, limit) = (cx.here(), MAX_FILE_SIZE >> 20);
         return cx.alert(format!(
             "{here}: the file is larger than {limit} MiB; move long lists to map or ACL files."

@@ -3,7 +3,7 @@
 use super::cidr::Networks;
 use super::index::Index;
 use super::pattern::Pattern;
-use super::ranges::{Ranges, parse_ranges};
+use super::ranges::{Ranges, parse_ranges, parse_versions};
 use super::strings::{Exact, Fold, Prefixes, Substrings};
 use super::words::Words;
 use crate::sample::{Sample, Type};
@@ -18,6 +18,9 @@ pub struct Options {
     /// Host names among addresses are looked up; off with `-n`.
     pub resolve: bool,
 }
+
+/// The matcher of `req.ssl_ver`: integer patterns written as `major.minor`. `-m` cannot name it.
+pub(super) const DOTTED: &str = "dotted";
 
 /// A matcher's name and how it is built.
 pub(super) struct Row {
@@ -119,6 +122,9 @@ pub enum Matcher {
 impl Matcher {
     /// Compiles patterns for a matcher by name; the error says which pattern is wrong and why.
     pub fn compile(name: &str, patterns: &[&str], options: Options) -> Result<Self, String> {
+        if name == DOTTED {
+            return Ok(Self::Int(parse_versions(patterns)?));
+        }
         let row = ROWS.iter().find(|row| row.name == name);
         let row = row.ok_or_else(|| format!("matching method '{name}' is not supported yet"))?;
         (row.build)(patterns, options)

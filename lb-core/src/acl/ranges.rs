@@ -46,6 +46,20 @@ pub(super) fn parse_ranges(patterns: &[&str]) -> Result<Ranges<i64>, String> {
     Ok(Ranges::new(ranges))
 }
 
+/// Like [`parse_ranges`], where `major.minor` stands for `major << 16 | minor`.
+pub(super) fn parse_versions(patterns: &[&str]) -> Result<Ranges<i64>, String> {
+    let bound = |text: &str| {
+        let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
+        match (major.parse::<u16>(), minor.parse::<u16>()) {
+            (Ok(major), Ok(minor)) => (u32::from(major) << 16 | u32::from(minor)).to_string(),
+            _ => text.to_owned(),
+        }
+    };
+    let range = |pattern: &&str| pattern.split([':', '-']).map(bound).collect::<Vec<_>>().join(":");
+    let ranges: Vec<String> = patterns.iter().map(range).collect();
+    parse_ranges(&ranges.iter().map(String::as_str).collect::<Vec<_>>())
+}
+
 fn parse_range(operator: &str, pattern: &str) -> Result<(i64, i64), String> {
     let number = |text: &str| text.parse::<i64>().map_err(|_| format!("'{pattern}' is not a number"));
     // HAProxy reads it as a range whose ends are missing. Files have it where `--` no longer ends the flags.

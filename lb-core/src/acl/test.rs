@@ -29,28 +29,10 @@ enum Patterns {
     Listed(Arc<AclView>),
 }
 
-/// Rewrites the `major.minor` patterns of `req.ssl_ver` to the fetch's value, `major << 16 | minor`.
-fn dotted_versions(test: &AclTest) -> Option<AclTest> {
-    if !matches!(test.expr.fetch.name, "req.ssl_ver" | "req_ssl_ver") || !test.expr.converters.is_empty() {
-        return None;
-    }
-    let bound = |text: &str| {
-        let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
-        match (major.parse::<u16>(), minor.parse::<u16>()) {
-            (Ok(major), Ok(minor)) => (u32::from(major) << 16 | u32::from(minor)).to_string(),
-            _ => text.to_owned(),
-        }
-    };
-    let range = |pattern: &String| pattern.split([':', '-']).map(bound).collect::<Vec<_>>().join(":");
-    Some(AclTest { patterns: test.patterns.iter().map(range).collect(), ..test.clone() })
-}
-
 impl Acl {
     /// Compiles a test for a place; on errors, records them and gives none.
     pub fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let expr = Expr::compile_lenient(&test.expr, context, place)?;
-        let versions = dotted_versions(test);
-        let test = versions.as_ref().unwrap_or(test);
         let name = match test.matcher {
             Some(name) => name,
             None => match default_matcher(expr.output()) {
@@ -67,6 +49,9 @@ impl Acl {
                 }
             },
         };
+        let is_version =
+            matches!(test.expr.fetch.name, "req.ssl_ver" | "req_ssl_ver") && test.expr.converters.is_empty();
+        let name = if is_version && name == "int" { matcher::DOTTED } else { name };
         let options = matcher::Options { ignore_case: test.ignore_case, resolve: !test.no_resolve };
         let patterns = if test.patterns.is_empty() && test.files.is_empty() {
             Matcher::compile(name, &[], options).map(Patterns::Fixed)

@@ -17,6 +17,7 @@ use schedule::{Current, Schedule};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
+use tokio::task::AbortHandle;
 
 /// How names are proven.
 #[derive(Debug)]
@@ -39,7 +40,6 @@ pub struct Section {
     pub(crate) account_path: String,
     /// Content of the account key's file, if it existed when the configuration was loaded.
     pub(crate) account_key: Option<Vec<u8>>,
-    pub(crate) history: Arc<History>,
     pub(crate) binding: Option<Binding>,
     /// What the keys of certificates are like.
     pub(crate) kind: KeyType,
@@ -48,7 +48,7 @@ pub struct Section {
     pub(crate) connector: Option<Arc<Connector>>,
     pub(crate) certificates: Vec<Certificate>,
     pub(crate) store: Arc<Store>,
-    pub(crate) progress: Progress,
+    pub(crate) progress: Arc<Progress>,
 }
 
 /// A certificate that a section manages.
@@ -60,29 +60,24 @@ pub(crate) struct Certificate {
     /// The file as the configuration names it, and with `default-path` applied.
     pub(crate) written_path: String,
     pub(crate) path: String,
-    /// The separate key file, if the `load` line has one.
+    /// The separate key file, if the `load` line has one that no other line shares.
     pub(crate) key_path: Option<String>,
-    /// The certificate that was loaded from the file.
-    pub(crate) on_disk: Option<X509>,
+    /// The certificate that was last read from the file or written to it.
+    pub(crate) on_disk: Mutex<Option<X509>>,
 }
 
-/// State of a section that survives reloads.
-#[derive(Debug, Default)]
-pub(crate) struct History {
-    generated_key: Mutex<Option<Vec<u8>>>,
-    /// By certificate name.
-    schedules: Mutex<HashMap<String, Schedule>>,
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What a section does now.
+/// The state of a section, which survives reloads.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// Certificates that are asked for at this moment.
-    running: Mutex<HashSet<String>>,
+    /// The orders in progress, by certificate name.
+    running: Mutex<HashMap<String, (Provenance, AbortHandle)>>,
+    schedules: Mutex<HashMap<String, Schedule>>,
+    /// A directory that answered 503, and the time that its `Retry-After` named.
+    outage: Mutex<Option<(String, i64)>>,
     /// Records that somebody makes now.
     awaited: Awaited,
     /// Somebody wants a certificate renewed.
@@ -93,7 +88,7 @@ pub(crate) struct Progress {
 
 impl Section {
     fn with_schedule<T>(&self, name: &str, action: impl FnOnce(&mut Schedule) -> T) -> T {
-        action(lock(&self.history.schedules).entry(name.to_owned()).or_default())
+        action(lock(&self.progress.schedules).entry(name.to_owned()).or_default())
     }
 
     /// Returns the order that the configuration asks for.
@@ -122,6 +117,7 @@ impl Section {
         let is_known = self.certificates.iter().any(|known| known.name == name);
         if is_known {
             self.with_schedule(name, Schedule::force);
+            *lock(&self.progress.outage) = None;
             self.progress.bell.send_replace(());
         }
         is_known
@@ -134,7 +130,7 @@ impl Section {
 
     /// A line for each certificate, as `acme status` has them.
     pub(crate) fn status(&self) -> String {
-        let running = self.progress.running.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let running: HashSet<String> = lock(&self.progress.running).keys().cloned().collect();
         let line = |certificate: &Certificate| {
             let name = &certificate.name;
             let (_, end) = self.store.certificate(name)?.validity()?;

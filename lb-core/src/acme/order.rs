@@ -33,14 +33,15 @@ pub(super) struct Wanted<'a> {
     pub(super) challenge: &'a str,
     /// Identifier of the certificate that this order renews (RFC 9773, 5).
     pub(super) replaces: Option<&'a str>,
-    /// Set to the `Retry-After` of the error response that ends the order.
-    pub(super) retry_after: &'a Cell<Option<Duration>>,
+    /// Set to the status and the `Retry-After` of the error response that ends the order.
+    pub(super) retry_after: &'a Cell<Option<(u16, Duration)>>,
 }
 
 impl Wanted<'_> {
     async fn send(&self, request: Request<'_>) -> Result<Response, String> {
         let response = Request { connector: self.connector, ..request }.send(MAX_RESPONSE).await?;
-        self.retry_after.set(response.retry_after().filter(|_| response.status >= 400));
+        self.retry_after
+            .set(Some(response.status).filter(|status| *status >= 400).zip(response.retry_after()));
         Ok(response)
     }
 }

@@ -1,12 +1,11 @@
 //! The tasks that ask for certificates when they are due.
 
 use super::order::{Challenge, Prover, Wanted, order};
-use super::{Certificate, Proof, Section, lock, renewal_info, storage};
+use super::{Certificate, Progress, Proof, Section, lock, renewal_info, storage};
 use crate::clock::unix_seconds;
 use crate::process;
 use crate::tls::encode;
 use haproxy_cfg_parser::Severity;
-use openssl::x509::X509;
 use sha2::{Digest, Sha256};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -48,6 +47,8 @@ const WRITE_RETRY: u64 = 60;
 pub(crate) struct Tasks {
     generation: Option<u64>,
     running: Vec<JoinHandle<()>>,
+    /// The states of the current sections.
+    states: Vec<Arc<Progress>>,
 }
 
 impl Tasks {
@@ -63,13 +64,16 @@ impl Tasks {
             return;
         }
         self.running.drain(..).for_each(|task| task.abort());
+        self.cancel_orders(sections);
+        self.states = sections.iter().map(|section| Arc::clone(&section.progress)).collect();
         for section in sections {
             let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
-            lock(&section.history.schedules).retain(|name, _| is_managed(name));
+            lock(&section.progress.schedules).retain(|name, _| is_managed(name));
             let tasks = (0..section.certificates.len()).map(|index| {
                 tokio::task::spawn_local(keep(
                     Arc::downgrade(section),
                     index,
+                    if generation == 0 { START } else { Duration::ZERO },
                     Rc::clone(make),
                     Rc::clone(speaks),
                 ))
@@ -79,21 +83,40 @@ impl Tasks {
     }
 }
 
+impl Tasks {
+    /// Cancels the running orders that `sections` no longer want. The others continue across the reload.
+    fn cancel_orders(&self, sections: &[Arc<Section>]) {
+        for state in &self.states {
+            let section = sections.iter().find(|section| Arc::ptr_eq(&section.progress, state));
+            lock(&state.running).retain(|name, (order, task)| {
+                let is_wanted = section.is_some_and(|section| {
+                    section.certificates.iter().any(|one| one.name == *name && section.wanted(one) == *order)
+                });
+                if !is_wanted {
+                    task.abort();
+                    state.awaited.forget(name);
+                }
+                is_wanted
+            });
+        }
+    }
+}
+
 impl Drop for Tasks {
     fn drop(&mut self) {
+        self.cancel_orders(&[]);
         self.running.iter().for_each(JoinHandle::abort);
     }
 }
 
 /// Renews one certificate of a section when it is due, and keeps its file up to date.
-async fn keep(section: Weak<Section>, index: usize, make: Maker, speaks: Speaks) {
+async fn keep(section: Weak<Section>, index: usize, delay: Duration, make: Maker, speaks: Speaks) {
     let mut file = File::default();
     if let Some(section) = section.upgrade() {
-        file.content = section.certificates.get(index).and_then(|certificate| certificate.on_disk.clone());
         // An unusable key is reported with the first order.
         let _ = storage::account(&section).await;
     }
-    tokio::time::sleep(START).await;
+    tokio::time::sleep(delay).await;
     while let Some(section) = section.upgrade() {
         let Some(certificate) = section.certificates.get(index) else { return };
         let (mut bell, mut replaced) = (section.progress.bell.subscribe(), section.store.changed.subscribe());
@@ -103,9 +126,13 @@ async fn keep(section: Weak<Section>, index: usize, make: Maker, speaks: Speaks)
         // In a cluster the leader orders and replicates; `acme renew` orders on the node that receives it.
         let may_order = speaks() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
+            // The end of an order rings the bell.
+            true if lock(&section.progress.running).contains_key(&certificate.name) => PAUSE,
             true if may_order => {
-                attempt(&section, certificate, &make).await;
-                continue;
+                let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&make)));
+                let order = (section.wanted(certificate), task.abort_handle());
+                lock(&section.progress.running).insert(certificate.name.clone(), order);
+                PAUSE
             }
             true => WATCH,
             false => u64::try_from(due.min(next_poll) - unix_seconds()).unwrap_or(0).clamp(1, PAUSE),
@@ -125,7 +152,6 @@ async fn keep(section: Weak<Section>, index: usize, make: Maker, speaks: Speaks)
 /// The state of a certificate's file.
 #[derive(Default)]
 struct File {
-    content: Option<X509>,
     is_failing: bool,
 }
 
@@ -133,11 +159,11 @@ impl File {
     /// Writes the current certificate if it comes from an order, by this node or by another.
     async fn update(&mut self, section: &Section, certificate: &Certificate) {
         let Some(pair) = section.store.certificate(&certificate.name) else { return };
-        if pair.parts.provenance.is_none() || self.content.as_ref() == Some(&pair.certificate) {
+        if pair.parts.provenance.is_none() || lock(&certificate.on_disk).as_ref() == Some(&pair.certificate) {
             return;
         }
         match storage::write(certificate, &pair).await {
-            Ok(()) => *self = Self { content: Some(pair.certificate.clone()), is_failing: false },
+            Ok(()) => self.is_failing = false,
             Err(_) if self.is_failing => {}
             Err(error) => {
                 self.is_failing = true;
@@ -177,20 +203,30 @@ async fn poll_renewal_info(section: &Section, certificate: &Certificate) -> i64 
 }
 
 /// Orders a certificate, then records and logs the result.
-async fn attempt(section: &Section, certificate: &Certificate, make: &Maker) {
+async fn attempt(section: Arc<Section>, index: usize, make: Maker) {
+    let Some(certificate) = section.certificates.get(index) else { return };
     let (name, wanted, retry_after) = (&certificate.name, section.wanted(certificate), Cell::default());
-    lock(&section.progress.running).insert(name.clone());
-    let result = renew(section, certificate, make, &retry_after).await;
+    let result = renew(&section, certificate, &make, &retry_after).await;
     lock(&section.progress.running).remove(name);
+    section.progress.bell.send_replace(());
     match result {
         Ok(()) => {
-            section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds()));
+            if section.with_schedule(name, |schedule| schedule.succeeded(wanted, unix_seconds())) {
+                let text = format!(
+                    "acme: {name}: the previous certificate was due as soon as it was issued; check the clock."
+                );
+                process::tell(Severity::Warning, &text);
+            }
             process::tell(Severity::Notice, &format!("acme: {name}: Successful update of the certificate."));
         }
         Err(why) => {
-            let retry_after = retry_after.get().map(|delay: Duration| delay.as_secs());
+            let (status, retry_after) =
+                retry_after.get().map(|(status, delay)| (status, delay.as_secs())).unzip();
             let delay =
                 section.with_schedule(name, |schedule| schedule.failed(wanted, retry_after, unix_seconds()));
+            if status == Some(503) {
+                *lock(&section.progress.outage) = Some((section.directory.clone(), unix_seconds() + delay));
+            }
             process::tell(Severity::Warning, &format!("acme: {name}: {why}, retrying in {delay}s."));
         }
     }
@@ -200,10 +236,16 @@ async fn renew(
     section: &Section,
     certificate: &Certificate,
     make: &Maker,
-    retry_after: &Cell<Option<Duration>>,
+    retry_after: &Cell<Option<(u16, Duration)>>,
 ) -> Result<(), String> {
     let (name, hosts) = (certificate.name.as_str(), &certificate.domains);
     let turn = section.progress.turn.lock().await;
+    let outage =
+        lock(&section.progress.outage).clone().filter(|(directory, _)| *directory == section.directory);
+    if let Some(left @ 1..) = outage.map(|(_, end)| end - unix_seconds()) {
+        retry_after.set(Some((0, Duration::from_secs(left.unsigned_abs()))));
+        return Err("the server has announced an outage".into());
+    }
     let account = storage::account(section).await?;
     let replaces = renewal_id(section, certificate);
     let proofs = Proofs { section, name, make, turn: RefCell::new(Some(turn)), tokens: RefCell::default() };

@@ -6,8 +6,9 @@ use crate::tls::Provenance;
 const RETRY_DELAY: (i64, i64) = (10, 3600);
 /// Limit on the delay that `Retry-After` may impose. Rate limits of public CAs span up to a week.
 const MAX_RETRY_AFTER: i64 = 7 * 86_400;
-/// Minimum interval between successful orders, in case the CA issues a certificate that is already due.
-const MIN_INTERVAL: i64 = 60;
+/// Initial and maximum interval between successful orders. It grows while every new certificate is
+/// already due, as with a clock that is far ahead.
+const MIN_INTERVAL: (i64, i64) = (60, 86_400);
 
 /// The facts about the current certificate that determine its renewal.
 pub(super) struct Current<'a> {
@@ -37,6 +38,8 @@ pub(super) struct Schedule {
     /// The last order and the earliest time to repeat it.
     back_off: Option<(Provenance, i64)>,
     failures: u32,
+    /// The interval that followed the last successful order, and its end.
+    interval: Option<(i64, i64)>,
     /// A directory that sent `Retry-After`, and the earliest time to order anything from it.
     retry_after: Option<(String, i64)>,
     pub(super) suggestion: Option<Suggestion>,
@@ -74,8 +77,18 @@ impl Schedule {
         self.is_forced
     }
 
-    pub(super) fn succeeded(&mut self, order: Provenance, now: i64) {
-        *self = Self { back_off: Some((order, now + MIN_INTERVAL)), ..Self::default() };
+    /// Records a successful order. Returns whether it followed the previous one as early as allowed.
+    pub(super) fn succeeded(&mut self, order: Provenance, now: i64) -> bool {
+        let is_repeat =
+            !self.is_forced && self.back_off.as_ref().is_some_and(|(previous, _)| *previous == order);
+        let hasty = self.interval.filter(|(interval, end)| is_repeat && now < end + interval);
+        let interval = hasty.map_or(MIN_INTERVAL.0, |(interval, _)| (interval * 4).min(MIN_INTERVAL.1));
+        *self = Self {
+            back_off: Some((order, now + interval)),
+            interval: Some((interval, now + interval)),
+            ..Self::default()
+        };
+        hasty.is_some()
     }
 
     /// Records a failed order and returns the seconds until the next attempt.
@@ -131,6 +144,17 @@ mod tests {
             let mut schedule = Schedule { suggestion: Some(suggestion), ..Schedule::default() };
             assert_eq!(schedule.due(&current(&[], Some(&issued)), &issued), expected);
         }
+    }
+
+    #[test]
+    fn certificates_that_are_always_due_are_ordered_ever_more_rarely() {
+        let (current, mut schedule, mut now) = (current(&[], None), Schedule::default(), 0);
+        for _ in 0..8 {
+            schedule.succeeded(order("d", "a"), now);
+            now = schedule.due(&current, &order("d", "a")) + 5;
+        }
+        assert!(now > 2 * 86_400);
+        assert!(!schedule.succeeded(order("d", "a"), now + 60 * 86_400));
     }
 
     #[test]

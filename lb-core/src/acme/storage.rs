@@ -5,7 +5,12 @@ use crate::privileged::{self, Operation};
 use crate::process;
 use crate::tls::{Account, Pair};
 use haproxy_cfg_parser::Severity;
+use std::collections::BTreeMap;
 use std::io;
+use std::sync::Mutex;
+
+/// The account keys that this process has generated, by path. They stay in use if they cannot be written.
+static GENERATED: Mutex<BTreeMap<String, Vec<u8>>> = Mutex::new(BTreeMap::new());
 
 /// Returns the account key: the file's, or one that is generated once per process and then stored.
 pub(super) async fn account(section: &Section) -> Result<Account, String> {
@@ -14,11 +19,11 @@ pub(super) async fn account(section: &Section) -> Result<Account, String> {
     if let Some(pem) = &section.account_key {
         return parse(pem);
     }
-    if let Some(pem) = &*lock(&section.history.generated_key) {
+    if let Some(pem) = lock(&GENERATED).get(path) {
         return parse(pem);
     }
     let (account, pem) = Account::create(&section.kind)?;
-    *lock(&section.history.generated_key) = Some(pem.clone());
+    lock(&GENERATED).insert(path.clone(), pem.clone());
     let name = &section.name;
     process::tell(
         Severity::Notice,
@@ -32,12 +37,13 @@ pub(super) async fn account(section: &Section) -> Result<Account, String> {
     Ok(account)
 }
 
-/// Writes a certificate with its chain and key.
+/// Writes a certificate, its chain and its key to one file, so that a crash cannot separate them.
+/// A separate key file is updated afterwards for other programs.
 pub(super) async fn write(certificate: &Certificate, pair: &Pair) -> io::Result<()> {
-    let mut parts = pair.parts.clone();
+    privileged::write(Operation::Replace, &certificate.path, pair.parts.text()?.into_bytes()).await?;
     if let Some(path) = &certificate.key_path {
         privileged::write(Operation::Replace, path, pair.key.private_key_to_pem_pkcs8()?).await?;
-        parts.key = None;
     }
-    privileged::write(Operation::Replace, &certificate.path, parts.text()?.into_bytes()).await
+    *lock(&certificate.on_disk) = Some(pair.certificate.clone());
+    Ok(())
 }

@@ -2,7 +2,7 @@
 
 use super::default_path::rebase;
 use super::{Context, Options, http_client};
-use crate::acme::{Binding, Certificate, Progress, Proof, Section};
+use crate::acme::{Binding, Certificate, Proof, Section, lock};
 use crate::tls::{KeyType, Store, hosts};
 use haproxy_cfg_parser::model::{Acme, Config};
 use std::path::Path;
@@ -39,20 +39,28 @@ pub(super) fn sections(
             if domains.is_empty() {
                 context.error(&load.place, "'load' : 'acme' needs the names of 'domains'.");
             }
-            let on_disk = store.certificate(&name);
-            if let Some(previous) = options.previous {
-                store.inherit(&previous.store, &name);
-            }
             let (written_path, key_path) = store.paths_of(known, load);
-            let (path, key_path) =
-                (rebase(config, &written_path), key_path.map(|path| rebase(config, &path)));
+            let is_shared = |path: &String| {
+                loads().filter(|(of, line)| store.paths_of(of, line).1.as_ref() == Some(path)).count() > 1
+            };
+            let key_path = key_path.filter(|path| !is_shared(path)).map(|path| rebase(config, &path));
+            let exists = options.world.read(Path::new(&written_path)).is_ok();
+            let on_disk = store.certificate(&name).filter(|_| exists).map(|pair| pair.certificate.clone());
+            if let Some(previous) = options.previous {
+                // A file that somebody else has replaced wins over the certificate in memory.
+                let mut before = previous.acmes.iter().flat_map(|section| &section.certificates);
+                if !exists || before.any(|before| before.name == name && *lock(&before.on_disk) == on_disk) {
+                    store.inherit(&previous.store, &name);
+                }
+            }
+            let path = rebase(config, &written_path);
             certificates.push(Certificate {
                 name,
                 domains,
                 written_path,
                 path,
                 key_path,
-                on_disk: on_disk.map(|pair| pair.certificate.clone()),
+                on_disk: on_disk.into(),
             });
         }
         match section(acme, certificates, store, options, context) {
@@ -94,7 +102,6 @@ fn section(
         contact: acme.contact.clone(),
         account_path,
         account_key,
-        history: previous.map(|known| Arc::clone(&known.history)).unwrap_or_default(),
         binding: binding(acme, options, context)?,
         kind: match is_rsa {
             true => KeyType::Rsa(acme.bits.unwrap_or(2048)),
@@ -104,7 +111,7 @@ fn section(
         connector: connector.transpose()?,
         certificates,
         store: Arc::clone(store),
-        progress: Progress::default(),
+        progress: previous.map(|known| Arc::clone(&known.progress)).unwrap_or_default(),
     })
 }
 

@@ -96,7 +96,7 @@ pub(super) fn backend(
         filters: context.filters.clone(),
         stick: Stick::compile_all(proxy, context).into_iter().collect(),
         servers: lineup,
-        discoveries: registry::discoveries(proxy, previous, |line| directory(line, context)),
+        discoveries: registry::discoveries(context.config, proxy, previous, |line| directory(line, context)),
         watches: ArcSwap::from_pointee(watches.into_iter().map(Arc::new).collect()),
         checks: fingerprint(&proxy.checks),
         announcer,

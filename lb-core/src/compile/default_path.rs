@@ -1,7 +1,7 @@
 //! `default-path`: relative file names start in a directory other than the working directory.
 
-use haproxy_cfg_parser::World;
-use haproxy_cfg_parser::model::{Config, Place};
+use haproxy_cfg_parser::model::{Config, Directory, Discover, Kubernetes, Place};
+use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -14,21 +14,52 @@ pub(super) struct Rebased<'a> {
 }
 
 impl<'a> Rebased<'a> {
-    /// Returns the view for the configuration file that contains `place`.
+    /// Returns the view for the section that starts at `place`.
     pub(super) fn new(world: &'a dyn World, config: &Config, place: &Place) -> Self {
-        Self { world, base: config.global.default_directory(&place.file) }
+        Self { world, base: config.global.default_directory(place).to_owned() }
     }
 }
 
-/// Returns the place whose file decides for sections other than proxies.
+/// Returns the place that decides for sections other than proxies.
 pub(super) fn shared_place(config: &Config) -> Place {
     let load = config.crt_stores.iter().flat_map(|store| &store.loads).next();
-    load.map(|load| &load.place).or(config.global.place.as_ref()).cloned().unwrap_or_default()
+    load.map(|load| &load.place)
+        .or(config.global.default_paths.first().map(|(place, _)| place))
+        .cloned()
+        .unwrap_or_default()
 }
 
 /// Returns the path under which a file that such a section names is written.
 pub(super) fn rebase(config: &Config, path: &str) -> String {
-    config.global.default_directory(&shared_place(config).file).join(path).to_string_lossy().into_owned()
+    config.global.default_directory(&shared_place(config)).join(path).to_string_lossy().into_owned()
+}
+
+/// Returns a `discover` line whose run-time files have `default-path` applied.
+pub(super) fn rebase_discover(config: &Config, line: &Discover) -> Discover {
+    let mut line = line.clone();
+    if let Directory::File(path) | Directory::Kubernetes(Kubernetes { token_file: Some(path), .. }) =
+        &mut line.directory
+    {
+        *path = config.global.default_directory(&line.place).join(&path).to_string_lossy().into_owned();
+    }
+    line
+}
+
+/// Reports `default-path` lines whose directory does not exist.
+pub(super) fn check(config: &Config, world: &dyn World) -> Option<Diagnostic> {
+    let is_missing = |path: &Path| !path.as_os_str().is_empty() && !world.is_dir(path);
+    let (place, path) = config.global.default_paths.iter().find(|(_, path)| is_missing(path))?;
+    let message = format!(
+        "config : parsing [{place}] : 'default-path' : cannot change to directory '{}'.",
+        path.display()
+    );
+    Some(Diagnostic {
+        severity: Severity::Alert,
+        place: Some(place.clone()),
+        span: None,
+        message,
+        help: None,
+    })
 }
 
 impl World for Rebased<'_> {

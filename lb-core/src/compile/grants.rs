@@ -15,8 +15,8 @@ pub fn grants(plan: &Plan) -> Grants {
             grants.0.extend(paths.map(|path| (Operation::Replace, path.clone())));
         }
     }
-    for line in plan.config.proxies.iter().flat_map(|proxy| &proxy.discover) {
-        let path = match &line.directory {
+    for discovery in plan.backends.load().iter().flat_map(|backend| &backend.discoveries) {
+        let path = match &discovery.line.directory {
             Directory::File(path) => Some(path),
             Directory::Kubernetes(service) => service.token_file.as_ref(),
             Directory::Consul { .. } | Directory::Docker(_) => None,

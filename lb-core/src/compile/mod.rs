@@ -114,6 +114,7 @@ pub fn compile(
     compiler.findings.extend(bind::misplaced(config));
     compiler.findings.extend(bind::foreign(config));
     compiler.findings.extend(guid::check(config));
+    compiler.findings.extend(default_path::check(config, original.world));
     compiler.store = tls::store(config, options, &mut compiler.findings);
     let acmes = compiler.acmes(config, options);
     let outlets = compiler.outlets(config, options);

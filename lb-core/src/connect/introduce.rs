@@ -6,6 +6,8 @@ use crate::server::Server;
 use crate::tls::{Facts, certificate};
 use haproxy_cfg_parser::model::ServerLine;
 use openssl::nid::Nid;
+use openssl::pkey::Id;
+use openssl::x509::X509;
 
 /// The header that a connection to `server` begins with; empty where it takes none.
 pub fn introduction(server: &Server, exchange: &Exchange) -> Vec<u8> {
@@ -20,6 +22,7 @@ pub fn introduction(server: &Server, exchange: &Exchange) -> Vec<u8> {
                 proxied.or_else(|| Some(tls?.server_name.as_ref()?.as_bytes()))
             }
             tlv::SSL => details.as_deref(),
+            tlv::ALPN => tls?.alpn.as_deref(),
             tlv::UNIQUE_ID => crate::log::unique_id(exchange),
             _ => None,
         };
@@ -43,7 +46,7 @@ fn tls_details(tls: &Facts, line: &ServerLine) -> Vec<u8> {
     let wants_cn =
         has_option("cert-cn") || line.others.iter().any(|(name, _)| *name == "send-proxy-v2-ssl-cn");
     let (flags, verify) = match (&tls.peer, tls.resumed) {
-        (None, _) => (CLIENT_SSL, 1),
+        (None, _) => (CLIENT_SSL, 0),
         (Some(_), true) => (CLIENT_SSL | CERT_IN_SESSION, tls.verified),
         (Some(_), false) => (CLIENT_SSL | CERT_IN_SESSION | CERT_ON_CONNECTION, tls.verified),
     };
@@ -52,7 +55,7 @@ fn tls_details(tls: &Facts, line: &ServerLine) -> Vec<u8> {
     let fields = [
         (0x21, Some(tls.version.to_owned())),
         (0x22, wants_cn.then(common_name).flatten().map(|(_, name)| name)),
-        (0x25, tls.own.as_ref().filter(|_| has_option("cert-key")).and_then(certificate::key)),
+        (0x25, tls.own.as_ref().filter(|_| has_option("cert-key")).and_then(key_algorithm)),
         (0x24, tls.own.as_ref().filter(|_| has_option("cert-sig")).and_then(certificate::signed_by)),
         (0x23, has_option("ssl-cipher").then(|| tls.cipher.to_owned())),
     ];
@@ -66,6 +69,13 @@ fn tls_details(tls: &Facts, line: &ServerLine) -> Vec<u8> {
         }
     }
     details
+}
+
+/// Returns the type and size of a certificate's key, such as `RSA2048`.
+fn key_algorithm(certificate: &X509) -> Option<String> {
+    let key = certificate.public_key().ok()?;
+    let names = [(Id::RSA, "RSA"), (Id::EC, "EC"), (Id::DSA, "DSA")];
+    names.iter().find(|(id, _)| *id == key.id()).map(|(_, name)| format!("{name}{}", key.bits()))
 }
 
 /// The name of a connection to `server` that was opened for an exchange: by its PROXY header, where it comes from and leads to, and what

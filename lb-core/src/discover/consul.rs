@@ -25,7 +25,7 @@ pub(super) struct Service {
     index: u64,
     /// The last known address of each host name in the current response.
     hosts: HashMap<String, IpAddr>,
-    /// The servers of the last response that ACLs did not filter.
+    /// The servers of the last unfiltered response that no filtered response has listed since.
     complete: Vec<Found>,
 }
 
@@ -97,7 +97,9 @@ impl Service {
         if is_filtered {
             // A hidden instance has not gone away.
             let visible: HashSet<String> = found.iter().map(|one| one.name.clone()).collect();
-            found.extend(self.complete.iter().filter(|one| !visible.contains(&one.name)).cloned());
+            self.complete.retain(|one| !visible.contains(&one.name));
+            let room = discovery.line.max.saturating_sub(found.len());
+            found.extend(self.complete.iter().take(room).cloned());
             warning = Some("the token may not read all instances; hidden servers stay as they are".into());
         } else {
             self.complete.clone_from(&found);

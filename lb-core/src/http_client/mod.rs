@@ -76,7 +76,7 @@ pub(crate) async fn resolve(host: &str) -> Vec<IpAddr> {
 pub(crate) struct Request<'a> {
     pub(crate) method: &'a str,
     pub(crate) url: &'a str,
-    /// Extra headers. They may hold credentials, so a redirect to another origin drops them.
+    /// Extra headers. They may hold credentials, so another origin only receives `Content-Encoding`.
     pub(crate) headers: &'a [(&'a str, &'a str)],
     /// Content type and content.
     pub(crate) body: Option<(&'a str, &'a [u8])>,
@@ -120,10 +120,14 @@ impl<'a> Request<'a> {
         }
     }
 
-    async fn follow_redirects(mut self) -> Result<(Head, HttpSession), String> {
+    async fn follow_redirects(self) -> Result<(Head, HttpSession), String> {
+        let mut is_foreign = false;
         let mut url = Url::parse(self.url).ok_or_else(|| format!("'{}' is not a valid URL", self.url))?;
         for _ in 0..=MAX_REDIRECTS {
-            let (head, session) = self.exchange(&url).await?;
+            let is_kept =
+                |(name, _): &(&str, &str)| !is_foreign || name.eq_ignore_ascii_case("content-encoding");
+            let headers: Vec<_> = self.headers.iter().copied().filter(is_kept).collect();
+            let (head, session) = Request { headers: &headers, ..self }.exchange(&url).await?;
             // Only 307 and 308 allow a request with a body to be repeated unchanged.
             let follows =
                 matches!(head.status, 307 | 308) || (matches!(head.status, 301..=303) && self.body.is_none());
@@ -135,7 +139,7 @@ impl<'a> Request<'a> {
                 return Err("refusing a redirect from https to http".into());
             }
             if !url.has_origin_of(&next) {
-                self.headers = &[];
+                is_foreign = true;
             }
             url = next;
         }

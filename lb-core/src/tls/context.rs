@@ -69,7 +69,8 @@ impl Trust {
                     "{:?}",
                     (settings.crt_ignored, settings.ca_ignored, strength, self.checks_revocation)
                 ));
-                let authorities = self.named.iter().chain(&*self.further).map(|authority| authority.to_der());
+                let authorities =
+                    self.named.iter().chain(&*self.further).map(|one| crate::sys::der_with_trust(one));
                 let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
                 // Random bytes in place of what cannot be encoded make the digest match no other.
                 contents.for_each(|der| {

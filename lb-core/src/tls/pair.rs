@@ -202,14 +202,13 @@ impl Pair {
         Some((unix_time(self.certificate.not_before())?, unix_time(self.certificate.not_after())?))
     }
 
-    /// Returns whether this certificate should replace `other` under the same name: the later result
-    /// of an ACME order wins, otherwise the certificate that expires later.
+    /// Returns whether this certificate should replace `other` under the same name: of two ACME
+    /// certificates the later one wins, otherwise the one that expires later.
     pub(crate) fn supersedes(&self, other: &Self) -> bool {
-        let is_later_order = |one: &Self, two: &Self| {
-            one.parts.provenance.is_some() && one.certificate.not_before() > two.certificate.not_before()
-        };
-        is_later_order(self, other)
-            || (!is_later_order(other, self) && self.certificate.not_after() > other.certificate.not_after())
+        if self.parts.provenance.is_some() && other.parts.provenance.is_some() {
+            return self.certificate.not_before() > other.certificate.not_before();
+        }
+        self.certificate.not_after() > other.certificate.not_after()
     }
     /// The kind of its key: a client may be able to verify one kind and not another.
     pub(crate) fn kind(&self) -> Id {
@@ -299,7 +298,9 @@ pub(crate) fn read_named(
     let text = world.read(Path::new(file)).map_err(|_| format!("cannot open the file '{file}'."))?;
     let mut draft = Draft::read(&text, file)?;
     draft.files.certificate = Some(file.to_owned());
-    for (part, path) in named {
+    // A file that ACME wrote holds its own key; a separate key file may be older.
+    let has_own_key = draft.provenance.is_some() && draft.key.is_some();
+    for (part, path) in named.iter().filter(|(part, _)| !has_own_key || *part != Part::Key) {
         let content = world.read(Path::new(path));
         let taken = content.as_ref().is_ok_and(|content| draft.take(*part, content));
         if !taken {
@@ -329,8 +330,7 @@ pub(crate) fn unix_time(time: &Asn1TimeRef) -> Option<i64> {
     Some(i64::from(passed.days) * 86_400 + i64::from(passed.secs))
 }
 
-/// Parses all certificates of a PEM text, including `TRUSTED CERTIFICATE` blocks, whose trailing trust
-/// settings are dropped. A certificate whose settings reject any use is left out.
+/// Parses all certificates of a PEM text, including `TRUSTED CERTIFICATE` blocks.
 pub(crate) fn certificates(text: &[u8]) -> Result<Vec<X509>, ErrorStack> {
     const TRUSTED: &str = "TRUSTED CERTIFICATE-----";
     if memchr::memmem::find(text, TRUSTED.as_bytes()).is_none() {
@@ -343,35 +343,20 @@ pub(crate) fn certificates(text: &[u8]) -> Result<Vec<X509>, ErrorStack> {
             continue;
         };
         let base64: String = body.split("-----").next().unwrap_or_default().split_whitespace().collect();
-        let der = openssl::base64::decode_block(&base64)?;
-        let certificate = X509::from_der(&der)?;
-        if !rejects_uses(der.get(certificate.to_der()?.len()..).unwrap_or_default()) {
-            all.push(certificate);
-        }
+        all.push(crate::sys::certificate_with_trust(&openssl::base64::decode_block(&base64)?)?);
     }
     Ok(all)
 }
 
-/// Returns true if OpenSSL's `X509_CERT_AUX` has a list of rejected uses, or cannot be parsed.
-fn rejects_uses(aux: &[u8]) -> bool {
-    const TRUSTED: u8 = 0x30;
-    const REJECTED: u8 = 0xa0;
-    /// Splits a DER value into its content and what follows it.
-    fn split(der: &[u8]) -> Option<(&[u8], &[u8])> {
-        match der {
-            [_, 0x81, length, rest @ ..] => rest.split_at_checked(usize::from(*length)),
-            [_, length, rest @ ..] if *length < 0x80 => rest.split_at_checked(usize::from(*length)),
-            [_, 0x82, high, low, rest @ ..] => {
-                rest.split_at_checked(usize::from(u16::from_be_bytes([*high, *low])))
-            }
-            _ => None,
-        }
+/// Encodes an authority in PEM, as a `TRUSTED CERTIFICATE` if it has trust settings.
+pub(crate) fn authority_pem(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
+    let der = crate::sys::der_with_trust(certificate)?;
+    if der == certificate.to_der()? {
+        return certificate.to_pem();
     }
-    let after_trusted = split(aux).and_then(|(fields, _)| match fields.first() {
-        Some(&TRUSTED) => split(fields).map(|(_, rest)| rest),
-        _ => Some(fields),
-    });
-    !aux.is_empty() && after_trusted.is_none_or(|fields| fields.first() == Some(&REJECTED))
+    let base64 = openssl::base64::encode_block(&der);
+    Ok(format!("-----BEGIN TRUSTED CERTIFICATE-----\n{base64}\n-----END TRUSTED CERTIFICATE-----\n")
+        .into_bytes())
 }
 
 /// The names of a certificate.

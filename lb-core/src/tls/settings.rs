@@ -205,23 +205,36 @@ impl Defaults {
         let total = lines.iter().filter(|(name, _)| name.starts_with(POSITIONAL)).count();
         let mut all = Self::after(lines, total);
         let is_relevant = |word: &Word| {
-            word.class == Class::Keyword
-                && (word.name.starts_with(POSITIONAL)
-                    || matches!(word.name, "bind" | "server" | "server-template" | "peer"))
+            let is_line =
+                matches!(word.name, "bind" | "server" | "server-template" | "default-server" | "peer");
+            (word.class == Class::Keyword && (is_line || word.name.starts_with(POSITIONAL)))
+                || (word.class == Class::Server && word.name == "ssl")
         };
-        let (mut seen, mut current) = (0, None);
-        for used in config.uses.of(is_relevant) {
-            if seen == total {
-                break;
-            } else if used.word.name.starts_with(POSITIONAL) {
+        // As in HAProxy, a server takes the defaults in force where `ssl` is written, which may be a `default-server` line.
+        let (mut seen, mut current, mut inherited, mut keyword) = (0, None, None, "");
+        for used in config.uses.of(is_relevant).take_while(|_| total > 0) {
+            let name = used.word.name;
+            if name.starts_with(POSITIONAL) {
                 (seen, current) = (seen + 1, None);
-            } else {
-                let settings = current.get_or_insert_with(|| {
-                    let Self { bind, server, .. } = Self::after(lines, seen);
-                    Arc::new((bind, server))
-                });
-                all.earlier.insert(used.place, Arc::clone(settings));
+                continue;
             }
+            if current.is_none() && seen < total {
+                let Self { bind, server, .. } = Self::after(lines, seen);
+                current = Some(Arc::new((bind, server)));
+            }
+            let settings = match name {
+                "ssl" if keyword == "default-server" => {
+                    inherited = Some(current.clone());
+                    continue;
+                }
+                "ssl" | "bind" => &current,
+                _ => inherited.as_ref().unwrap_or(&current),
+            };
+            keyword = name;
+            match settings {
+                Some(settings) => all.earlier.insert(used.place, Arc::clone(settings)),
+                None => all.earlier.remove(&used.place),
+            };
         }
         all
     }

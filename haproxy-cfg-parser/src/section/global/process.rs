@@ -329,7 +329,8 @@ pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
             cx.wrong(args, 1, "'default-path origin' expects a directory as an argument.")
         }
         mode @ ("current" | "config" | "parent" | "origin") => {
-            cx.config.global.default_path = (mode.to_owned(), args.get(2).to_owned());
+            cx.default_path = Some((mode.to_owned(), args.get(2).to_owned()));
+            cx.apply_default_path();
         }
         mode => {
             let what = if mode.is_empty() { "missing" } else { "unsupported" };

@@ -155,8 +155,7 @@ fn show(call: &Call<'_>, kind: Kind) -> Answer {
         }
         Some(batch).filter(|batch| !batch.is_empty())
     });
-    let end = std::iter::once("\n".to_owned());
-    Ok(Outcome::Pieces(crate::service::pieces_of(batches.chain(end), |batch, out| out.push_str(&batch))))
+    Ok(Outcome::Pieces(crate::service::pieces_of(batches, |batch, out| out.push_str(&batch))))
 }
 
 fn get(call: &Call<'_>, kind: Kind) -> Answer {

@@ -111,6 +111,7 @@ pub(super) fn backend(previous: Option<&Plan>, name: &str) -> Option<Arc<Backend
 
 /// A backend's `discover` lines; one that says what it said goes on, and another in its place begins with its servers.
 pub(super) fn discoveries(
+    config: &Config,
     proxy: &model::Proxy,
     previous: Option<&Backend>,
     mut connector: impl FnMut(&model::Discover) -> Option<Arc<Connector>>,
@@ -128,7 +129,9 @@ pub(super) fn discoveries(
             Arc::new(Discovery::new(&proxy.name, line, connector(line), known.get(nth).map(|known| &**known)))
         }
     };
-    proxy.discover.iter().enumerate().map(line).collect()
+    let lines: Vec<_> =
+        proxy.discover.iter().map(|line| super::default_path::rebase_discover(config, line)).collect();
+    lines.iter().enumerate().map(line).collect()
 }
 
 /// The servers of a backend by their names.

@@ -199,16 +199,33 @@ pub(super) const RING_SERVER: &[&str] = &["log-proto", "socks4", "source", "tcp-
 
 /// Health check and balancing options, which HAProxy accepts on a peer without effect.
 pub(super) const IGNORED_PEER: &[&str] = &[
+    "addr",
+    "agent-addr",
+    "agent-check",
+    "agent-inter",
+    "agent-port",
     "backup",
     "check",
+    "check-ssl",
+    "cookie",
     "downinter",
+    "error-limit",
     "fall",
     "fastinter",
+    "id",
     "inter",
     "maxconn",
+    "maxqueue",
+    "minconn",
     "no-backup",
     "no-check",
+    "observe",
+    "on-error",
+    "on-marked-down",
+    "on-marked-up",
+    "port",
     "rise",
+    "slowstart",
     "weight",
 ];
 

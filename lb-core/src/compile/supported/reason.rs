@@ -29,7 +29,7 @@ pub(super) const UNKNOWN: Reason = Reason { subject: "Other", text: "lb has noth
 /// Of options of servers in `ring` sections.
 pub(super) const RING_SERVER: Reason = Reason {
     subject: "Logging",
-    text: "a server of a ring is sent lines over TCP, TLS or a UNIX socket, and nothing else",
+    text: "a server of a ring or a peer is reached over TCP, TLS or a UNIX socket, and nothing else",
 };
 
 /// Patterns of words, their subject, and why they are refused.

@@ -294,7 +294,7 @@ impl Run<'_> {
                 return Poll::Ready(Err(if killed { Ended::Killed } else { Ended::TimedOut(waiting) }));
             }
             work.rest(bufsize);
-            meter.update(exchange, exchange.bytes_in, exchange.bytes_out + download.weight);
+            meter.update(exchange, exchange.bytes_in + upload.taken, exchange.bytes_out + download.weight);
             exchange.beat(cx, download.moved_at.max(upload.moved_at));
             Poll::Pending
         })

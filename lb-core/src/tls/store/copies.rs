@@ -2,12 +2,11 @@
 //! ever has it.
 
 use super::super::list::{Item, List};
-use super::super::pair::{Draft, Part};
+use super::super::pair::{self, Draft, Part};
 use super::super::tickets::Seeds;
 use super::edit::{Edit, Kind, Secret};
 use super::{Known, Store, lock};
 use openssl::error::ErrorStack;
-use openssl::x509::X509;
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
@@ -135,7 +134,7 @@ impl Store {
                 None => Content::Gone(kind),
             },
             Kind::Authorities => match files.authorities.get(name) {
-                Some(all) => Content::Authorities(pem(all.iter().map(|one| one.to_pem()))?),
+                Some(all) => Content::Authorities(pem(all.iter().map(|one| pair::authority_pem(one)))?),
                 None => Content::Gone(kind),
             },
             Kind::Revoked => match files.revoked.get(name) {
@@ -195,7 +194,7 @@ impl Store {
                 self.renew(files, Kind::Certificate, name)?;
             }
             Content::Authorities(text) => {
-                let read = X509::stack_from_pem(text.as_bytes()).map_err(|error| error.to_string())?;
+                let read = pair::certificates(text.as_bytes()).map_err(|error| error.to_string())?;
                 let mut files = self.files().clone();
                 files.authorities.insert(name.into(), Arc::new(read));
                 self.renew(files, Kind::Authorities, name)?;

@@ -207,11 +207,9 @@ impl Store {
         self.files().pair(name).cloned()
     }
 
-    /// Takes over an ACME certificate from the previous configuration if it supersedes the file's.
+    /// Takes over an ACME certificate from the previous configuration in place of the file's.
     pub(crate) fn inherit(&self, previous: &Self, name: &str) {
-        if let Some(known) = previous.certificate(name)
-            && self.certificate(name).is_none_or(|own| known.supersedes(&own))
-        {
+        if let Some(known) = previous.certificate(name) {
             self.files().certificates.insert(name.into(), Known::Good(known));
         }
     }

@@ -43,8 +43,8 @@ impl Style {
     }
 }
 
-/// The SSL TLV of a connection without TLS: no client flags, and "not verified".
-const NO_TLS: [u8; 5] = [0, 0, 0, 0, 1];
+/// The SSL TLV of a connection without TLS: no client flags and, as in HAProxy, no verification error.
+const NO_TLS: [u8; 5] = [0; 5];
 
 /// Writes the header for a connection of these addresses; none: it speaks for nobody. `value` knows values by type, and
 /// `further` are those that come behind them.
@@ -88,6 +88,9 @@ pub fn write<'a>(
     if style.crc32c {
         push(tlv::CRC32C, &[0; 4], out);
         checksum = Some(out.len() - 4);
+    }
+    if let Some(protocol) = value(tlv::ALPN) {
+        push(tlv::ALPN, protocol, out);
     }
     if style.authority
         && let Some(authority) = value(tlv::AUTHORITY)

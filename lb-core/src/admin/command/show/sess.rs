@@ -92,6 +92,9 @@ impl Filter {
 fn milliseconds(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let units = [("ms", 1), ("", 1000), ("s", 1000), ("m", 60_000), ("h", 3_600_000), ("d", 86_400_000)];
+    if unit == "us" {
+        return number.parse::<u64>().ok().map(|micros| micros.div_ceil(1000));
+    }
     number.parse::<u64>().ok()?.checked_mul(units.iter().find(|(name, _)| *name == unit)?.1)
 }
 
@@ -109,8 +112,7 @@ fn sess(call: &Call<'_>) -> Outcome {
             return Err("Session not found.".into());
         }
         rows.sort_by_key(|row| (row.began, row.id));
-        Ok(pieces_of(rows.into_iter().map(Some).chain([None]), move |row, out| {
-            let Some(row) = row else { return out.push('\n') };
+        Ok(pieces_of(rows.into_iter(), move |row, out| {
             let names = Names::of(&row, &plans);
             if filter.admits(&row, &names) {
                 if filter.detailed { describe(&row, &names, out) } else { list(&row, &names, out) }

@@ -4,10 +4,13 @@
 //! only touches paths that its own copy of the configuration grants, so a compromised worker gains
 //! no access to other files. A process without a monitor accesses the files directly.
 
+mod files;
+
+use files::execute;
 use std::collections::HashSet;
-use std::fs::{self, File, OpenOptions};
+use std::fs::OpenOptions;
 use std::io::{self, Read, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt, fchown};
+use std::os::unix::fs::OpenOptionsExt;
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -40,7 +43,8 @@ pub fn connect(socket: UnixStream) {
 pub(crate) async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
-        read_file(Path::new(&path)).or_else(|error| match MONITOR.get() {
+        let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(&path);
+        file.and_then(files::read).or_else(|error| match MONITOR.get() {
             Some(monitor) => call(monitor, Operation::Read, &path, &[]),
             None => Err(error),
         })
@@ -135,46 +139,12 @@ fn receive(socket: &mut UnixStream) -> io::Result<(u8, Vec<u8>)> {
     Ok((tag, payload))
 }
 
-fn execute(operation: Operation, path: &Path, content: &[u8]) -> io::Result<Vec<u8>> {
-    match operation {
-        Operation::Read => read_file(path),
-        Operation::Create | Operation::Replace => write_file(operation, path, content).map(|()| Vec::new()),
-    }
-}
-
-fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    // Opening a FIFO must not block the only thread that serves requests.
-    let file = OpenOptions::new().read(true).custom_flags(libc::O_NONBLOCK).open(path)?;
-    let mut content = Vec::new();
-    if file.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
-        return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_SIZE >> 20)));
-    }
-    Ok(content)
-}
-
-fn write_file(operation: Operation, path: &Path, content: &[u8]) -> io::Result<()> {
-    let directory = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    // `crt DIRECTORY` skips names with a leading dot. `create_new` never follows a symbolic link.
-    let temporary = directory.join(format!(".lb-{:016x}.tmp", fastrand::u64(..)));
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
-    if let Ok(previous) = fs::symlink_metadata(path) {
-        // Only root can keep the owner; for any other user the new file stays that user's.
-        let _ = fchown(&file, Some(previous.uid()), Some(previous.gid()));
-    }
-    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| match operation {
-        Operation::Create => fs::hard_link(&temporary, path),
-        _ => fs::rename(&temporary, path),
-    });
-    // Already gone after a successful rename.
-    let _ = fs::remove_file(&temporary);
-    written?;
-    File::open(directory)?.sync_all()
-}
-
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use std::fs;
+    use std::os::unix::fs::MetadataExt;
 
     #[test]
     fn the_broker_only_performs_granted_operations() {

@@ -1,0 +1,126 @@
+//! File operations that are safe to perform as root on paths that another user may influence.
+
+use super::{MAX_SIZE, Operation};
+use nix::fcntl::{AT_FDCWD, AtFlags, OFlag, openat, readlinkat, renameat};
+use nix::sys::stat::{FileStat, Mode, SFlag, fstat, fstatat};
+use nix::unistd::{UnlinkatFlags, geteuid, linkat, unlinkat};
+use std::ffi::OsString;
+use std::fs::File;
+use std::io::{self, Read, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::fs::fchown;
+use std::path::Path;
+
+/// Limit on the symbolic links in one path, as in the kernel.
+const MAX_LINKS: usize = 40;
+
+pub(super) fn execute(operation: Operation, path: &Path, content: &[u8]) -> io::Result<Vec<u8>> {
+    let (directory, name) = resolve(path)?;
+    match operation {
+        // Opening a FIFO must not block the only thread that serves requests.
+        Operation::Read => read(open(&directory, &name, OFlag::O_RDONLY | OFlag::O_NONBLOCK)?.into()),
+        Operation::Create | Operation::Replace => {
+            write(operation, &directory, &name, content).map(|()| Vec::new())
+        }
+    }
+}
+
+/// Reads a regular file of at most [`MAX_SIZE`] bytes.
+pub(super) fn read(file: File) -> io::Result<Vec<u8>> {
+    let mut content = Vec::new();
+    if !file.metadata()?.is_file() {
+        return Err(io::Error::other("not a regular file"));
+    }
+    if file.take(MAX_SIZE + 1).read_to_end(&mut content)? as u64 > MAX_SIZE {
+        return Err(io::Error::other(format!("the file is larger than {} MiB", MAX_SIZE >> 20)));
+    }
+    Ok(content)
+}
+
+fn open(directory: impl AsFd, name: impl AsRef<Path>, flags: OFlag) -> nix::Result<OwnedFd> {
+    openat(
+        directory,
+        name.as_ref(),
+        flags | OFlag::O_NOFOLLOW | OFlag::O_CLOEXEC,
+        Mode::S_IRUSR | Mode::S_IWUSR,
+    )
+}
+
+fn is_link(status: &FileStat) -> bool {
+    SFlag::from_bits_truncate(status.st_mode) & SFlag::S_IFMT == SFlag::S_IFLNK
+}
+
+/// Returns the directory and the name that `path` leads to. Follows a symbolic link only if root or
+/// this process's user owns it; any other could redirect the operation to a file of root's.
+fn resolve(path: &Path) -> io::Result<(OwnedFd, OsString)> {
+    let components =
+        |path: &Path| path.components().rev().map(|one| one.as_os_str().to_owned()).collect::<Vec<_>>();
+    let (mut directory, mut pending, mut links) = (open(AT_FDCWD, ".", OFlag::O_PATH)?, components(path), 0);
+    while let Some(name) = pending.pop() {
+        let entry = match open(&directory, &name, OFlag::O_PATH) {
+            Err(nix::Error::ENOENT) if pending.is_empty() => return Ok((directory, name)),
+            entry => entry?,
+        };
+        let status = fstat(&entry)?;
+        if !is_link(&status) {
+            if pending.is_empty() {
+                return Ok((directory, name));
+            }
+            directory = entry;
+        } else if status.st_uid != 0 && status.st_uid != geteuid().as_raw() {
+            return Err(io::Error::other(format!("'{}' is another user's symbolic link", name.display())));
+        } else if links == MAX_LINKS {
+            return Err(nix::Error::ELOOP.into());
+        } else {
+            links += 1;
+            pending.extend(components(readlinkat(&entry, "")?.as_ref()));
+        }
+    }
+    Err(io::ErrorKind::NotFound.into())
+}
+
+fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[u8]) -> io::Result<()> {
+    // `crt DIRECTORY` skips names with a leading dot.
+    let temporary = format!(".lb-{:016x}.tmp", fastrand::u64(..));
+    let (temporary, name) = (temporary.as_str(), name.as_os_str());
+    let mut file = File::from(open(directory, temporary, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?);
+    if let Ok(previous) = fstatat(directory, name, AtFlags::AT_SYMLINK_NOFOLLOW) {
+        // Only root can keep the owner; for any other user the new file stays that user's.
+        let _ = fchown(&file, Some(previous.st_uid), Some(previous.st_gid));
+    }
+    let publish = || match operation {
+        Operation::Create => linkat(directory, temporary, directory, name, AtFlags::empty()),
+        _ => renameat(directory, temporary, directory, name),
+    };
+    let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| Ok(publish()?));
+    // Already gone after a successful rename.
+    let _ = unlinkat(directory, temporary, UnlinkatFlags::NoRemoveDir);
+    written?;
+    File::from(open(directory, ".", OFlag::O_RDONLY)?).sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+    use std::os::unix::fs::{lchown, symlink};
+
+    #[test]
+    fn follows_only_trusted_symbolic_links() {
+        let home = tempfile::tempdir().unwrap();
+        let path = |name: &str| home.path().join(name);
+        std::fs::create_dir(path("real")).unwrap();
+        symlink(path("real"), path("directory")).unwrap();
+        symlink("directory/file", path("link")).unwrap();
+        symlink("loop", path("loop")).unwrap();
+        execute(Operation::Replace, &path("link"), b"text").unwrap();
+        assert_eq!(execute(Operation::Read, &path("real/file"), b"").unwrap(), b"text");
+        assert!(path("link").is_symlink());
+        execute(Operation::Read, &path("loop"), b"").unwrap_err();
+        // Only root can give a link away.
+        if lchown(path("directory"), Some(65_534), None).is_ok() && geteuid().is_root() {
+            execute(Operation::Read, &path("link"), b"").unwrap_err();
+            execute(Operation::Replace, &path("link"), b"").unwrap_err();
+        }
+    }
+}

@@ -1,0 +1,141 @@
+//! The random configuration of one site, before and after the reload.
+
+use lb_harness::Chance;
+use std::fmt;
+use std::net::SocketAddr;
+
+pub(super) const USERS: [&str; 2] = ["alice", "bob"];
+
+/// Rules that may stand anywhere. None of them lets a request bypass a later rule.
+const RULES: &[&str] = &[
+    "http-request set-var(txn.user) req.cook(user)",
+    "http-request set-var(sess.last) path",
+    "http-request set-var(sess.count) var(sess.count,0),add(1)",
+    "http-request set-header x-note %[var(txn.user)]-%[var(sess.count)]",
+    "http-request track-sc0 req.hdr(x-key) table TABLE",
+    "http-request track-sc0 req.hdr(x-key) table TABLE",
+    "http-request sc-inc-gpc0(0) if { path_beg /public }",
+    "http-request deny deny_status 429 if { sc_http_req_cnt(0) gt 4 }",
+    "http-request deny if { sc_get_gpc0(0) gt 1 }",
+    "http-request deny if { path_beg /public } { req.cook(user) bob }",
+    "http-request auth realm all if { path_beg /public } !{ http_auth(people) }",
+    "http-request redirect location /elsewhere if { path_beg /public } !{ var(sess.user) -m found }",
+    "http-request return status 200 content-type text/plain string local if { path_beg /public/b } { ssl_c_used }",
+    "http-request del-header authorization if { path_beg /public }",
+    "http-response set-header x-seen %[var(txn.user)]/%[status]",
+    "http-response set-var(sess.status) status",
+    "http-response deny if { res.hdr(etag) -m found } { var(txn.user) -m str bob }",
+];
+
+pub(super) struct Design {
+    pub(super) has_tls: bool,
+    verify: &'static str,
+    server_options: String,
+    /// The user who may see `/members`, per epoch.
+    pub(super) member: [&'static str; 2],
+    /// Lines of the frontend and of the backend, per epoch.
+    rules: [[Vec<String>; 2]; 2],
+}
+
+impl Design {
+    pub(super) fn random(chance: &mut Chance) -> Self {
+        let verify = chance.of(&["", "", "none", "optional", "optional", "required"]);
+        let member = [chance.of(&USERS), chance.of(&USERS)];
+        let server_options = format!(
+            "{}\n http-reuse {}",
+            chance.of(&["", "proto h2"]),
+            chance.of(&["safe", "always", "never"])
+        );
+        let rules = member.map(|member| rules(chance, member, matches!(verify, "optional" | "required")));
+        Self { has_tls: !verify.is_empty(), verify, server_options, member, rules }
+    }
+
+    /// Returns whether the frontend compresses what the backend caches. HAProxy then stores nothing
+    /// that it compresses, while lb stores the uncompressed response (see `tests/versions.md`).
+    pub(super) fn caches_behind_compression(&self, epoch: usize) -> bool {
+        let [front, back] = &self.rules[epoch];
+        front.iter().any(|line| line == "filter compression")
+            && back.iter().any(|line| line.contains("cache-store"))
+    }
+
+    pub(super) fn render(
+        &self,
+        number: usize,
+        epoch: usize,
+        address: SocketAddr,
+        origin: SocketAddr,
+    ) -> String {
+        let tls = match self.verify {
+            "" => String::new(),
+            verify => format!("ssl crt site.test.pem alpn h2,http/1.1 ca-file ca.crt verify {verify}"),
+        };
+        let [front, back] = self.rules[epoch].each_ref().map(|lines| lines.join("\n "));
+        let text = format!(
+            "cache c{number}\n total-max-size 1\n max-age 600\n process-vary on\n\
+             frontend f{number}\n bind {address} {tls}\n default_backend b{number}\n \
+             http-request set-var(sess.user) req.cook(user) if {{ path /login }}\n \
+             http-request unset-var(sess.user) if {{ path /logout }}\n {front}\n \
+             http-after-response set-header x-session %[var(sess.user)],%[var(sess.count)],%[var(sess.last)],%[var(sess.status)]\n \
+             http-after-response set-header x-counters %[sc_http_req_cnt(0)],%[sc_get_gpc0(0)]\n \
+             http-after-response set-header x-certificate %[ssl_c_s_dn(cn)]\n\
+             backend b{number}\n stick-table type string size 1k store http_req_cnt,gpc0\n {back}\n \
+             server origin {origin} {}\n",
+            self.server_options
+        );
+        text.replace("TABLE", &format!("b{number}")).replace("CACHE", &format!("c{number}"))
+    }
+}
+
+impl fmt::Display for Design {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "verify '{}', server {}", self.verify, self.server_options.replace('\n', ","))?;
+        for (epoch, [front, back]) in self.rules.iter().enumerate() {
+            writeln!(
+                f,
+                "epoch {epoch} frontend\n {}\nepoch {epoch} backend\n {}",
+                front.join("\n "),
+                back.join("\n ")
+            )?;
+        }
+        Ok(())
+    }
+}
+
+fn rules(chance: &mut Chance, member: &str, has_certificates: bool) -> [Vec<String>; 2] {
+    let mut sections = [Vec::new(), Vec::new()];
+    let mut insert = |chance: &mut Chance, section: usize, line: String| {
+        let lines: &mut Vec<String> = &mut sections[section];
+        lines.insert(chance.below(lines.len() + 1), line);
+    };
+    let proof = match chance.below(if has_certificates { 4 } else { 3 }) {
+        0 => format!("req.cook(user) -m str {member}"),
+        1 => format!("http_auth_group(people) {member}"),
+        2 => format!("var(sess.user) -m str {member}"),
+        _ => format!("ssl_c_s_dn(cn) -m str {member}"),
+    };
+    let refusal = chance.of(&["deny", "auth realm members", "redirect location /login"]);
+    let guard = format!("http-request {refusal} if {{ path /members }} !{{ {proof} }}");
+    let others: Vec<String> = (0..chance.below(6)).map(|_| chance.of(RULES).to_owned()).collect();
+    for line in others.into_iter().chain([guard]) {
+        let section = chance.below(2);
+        insert(chance, section, line);
+    }
+    // A hit in the frontend never reaches a backend, so the cache is in the section of the guard or after it.
+    let guard_section = usize::from(!sections[0].iter().any(|line| line.contains("/members")));
+    let (section, has_cache, has_compression) =
+        (chance.of(&[guard_section, 1]), !chance.once_in(4), chance.once_in(2));
+    let lines = &mut sections[section];
+    if has_cache {
+        for line in ["http-request cache-use CACHE", "http-response cache-store CACHE"] {
+            lines.insert(chance.below(lines.len() + 1), line.to_owned());
+        }
+        lines.push("filter cache CACHE".to_owned());
+    }
+    if has_compression {
+        let lines = &mut sections[chance.of(&[section, 0])];
+        lines.extend(
+            ["filter compression", "compression algo gzip", "compression type text/plain"].map(str::to_owned),
+        );
+    }
+    sections
+}

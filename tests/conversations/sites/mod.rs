@@ -1,0 +1,79 @@
+//! Random configurations: features in combination behave as on HAProxy and leak nothing between users.
+//!
+//! A batch of random sites runs in one process. Two users and an anonymous visitor send random
+//! requests, the process reloads with other rules, and the users continue. Every response is
+//! compared with HAProxy's and checked for another user's data.
+
+mod application;
+mod config;
+mod play;
+mod script;
+
+use crate::number;
+use crate::support::{pki::Ca, require, site::Site};
+use config::Design;
+use lb_harness::{Chance, debian, loopback};
+use play::{Stage, Transcript};
+use script::Script;
+
+const SITES_PER_BATCH: usize = 50;
+const CONVERSATIONS_PER_SITE: usize = 5;
+/// Limit on the failures that are printed in full.
+const MAX_REPORTS: usize = 4;
+
+#[test]
+fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
+    let Some(oracle) = require(debian::HAPROXY) else { return };
+    let (seed, count) = (number("LB_SEED", 1), number("LB_CONVERSATIONS", 1000) as usize);
+    println!("LB_SEED={seed} LB_CONVERSATIONS={count}");
+    let mut stages = [Some(oracle), None].map(|program| {
+        let mut site = Site::new();
+        site.program = program.unwrap_or_else(|| site.program.clone());
+        let ca = Ca::new(site.directory(), "ca.crt");
+        for (name, serial) in ["site.test", "alice", "bob"].into_iter().zip(2..) {
+            ca.issue(name, serial);
+        }
+        Stage { site, addresses: (0..SITES_PER_BATCH).map(|_| loopback::free_port().unwrap()).collect() }
+    });
+    let mut chance = Chance::new(seed);
+    let (mut reports, mut leaks, mut differences, mut responses) = (Vec::new(), 0, 0, 0);
+    for _ in 0..count.div_ceil(SITES_PER_BATCH * CONVERSATIONS_PER_SITE) {
+        let designs: Vec<Design> = (0..SITES_PER_BATCH).map(|_| Design::random(&mut chance)).collect();
+        let sites = (0..SITES_PER_BATCH).flat_map(|site| [site; CONVERSATIONS_PER_SITE]);
+        let scripts: Vec<Script> = sites.map(|site| Script::random(&mut chance, site)).collect();
+        let [expected, actual] = play_both(&mut stages, &designs, &scripts);
+        responses += actual.iter().map(|transcript| transcript.lines.len()).sum::<usize>();
+        let mut suspects = Vec::new();
+        for ((script, expected), actual) in scripts.into_iter().zip(expected).zip(actual) {
+            if !actual.leaks.is_empty() {
+                leaks += 1;
+                reports.push(format!("{}LEAK {}", designs[script.site], actual.leaks.join("\nLEAK ")));
+            } else if expected.lines != actual.lines {
+                suspects.push(script);
+            }
+        }
+        if suspects.is_empty() {
+            continue;
+        }
+        // A difference that timing caused does not happen twice.
+        let [expected, actual] = play_both(&mut stages, &designs, &suspects);
+        for ((script, expected), actual) in suspects.iter().zip(expected).zip(actual) {
+            if let Some(text) = expected.difference(&actual) {
+                differences += 1;
+                reports.push(format!("{}{text}", designs[script.site]));
+            }
+        }
+    }
+    println!("{responses} responses compared: {leaks} conversations leak, {differences} differ");
+    reports.truncate(number("LB_REPORTS", MAX_REPORTS as u64) as usize);
+    assert!(leaks + differences == 0, "LB_SEED={seed}\n{}", reports.join("\n\n"));
+}
+
+fn play_both(stages: &mut [Stage; 2], designs: &[Design], scripts: &[Script]) -> [Vec<Transcript>; 2] {
+    let [oracle, lb] = stages;
+    std::thread::scope(|scope| {
+        let expected = scope.spawn(|| oracle.play(designs, scripts, false));
+        let actual = lb.play(designs, scripts, true);
+        [expected.join().unwrap(), actual]
+    })
+}

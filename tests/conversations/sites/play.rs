@@ -1,0 +1,200 @@
+//! Runs conversations against one proxy and records the responses.
+
+use super::application::Application;
+use super::config::{Design, USERS};
+use super::script::{Script, Step};
+use crate::support::client::{Connection, Tls, get};
+use crate::support::{TIMEOUT, message::Message, origin::Origin, site::Site, wait_until};
+use base64::Engine;
+use lb_harness::eventually;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Conversations that run at the same time.
+const THREADS: usize = 4;
+/// Headers that depend on timing or on how a body is framed.
+const IGNORED_HEADERS: [&str; 3] = ["age", "content-length", "transfer-encoding"];
+
+pub(super) struct Stage {
+    pub(super) site: Site,
+    pub(super) addresses: Vec<SocketAddr>,
+}
+
+#[derive(Default)]
+pub(super) struct Transcript {
+    pub(super) lines: Vec<String>,
+    pub(super) leaks: Vec<String>,
+}
+
+impl Transcript {
+    /// Describes the first difference from `actual`, with the exchanges before it.
+    pub(super) fn difference(&self, actual: &Self) -> Option<String> {
+        let at = (0..self.lines.len().max(actual.lines.len()))
+            .find(|at| self.lines.get(*at) != actual.lines.get(*at))?;
+        let [expected, actual] = [self, actual].map(|side| side.lines.get(at).cloned().unwrap_or_default());
+        Some(format!("{}\nhaproxy: {expected}\nlb:      {actual}", self.lines[..at].join("\n")))
+    }
+}
+
+impl Stage {
+    /// Plays `scripts`. `is_lb` adds requests whose results HAProxy does not share, because lb keeps
+    /// connections, caches and tables across a reload; those are only checked for leaks.
+    pub(super) fn play(&mut self, designs: &[Design], scripts: &[Script], is_lb: bool) -> Vec<Transcript> {
+        let application = Arc::new(Application::default());
+        let handler = Arc::clone(&application);
+        let origin = Origin::start(move |request| handler.answer(request));
+        let config = |epoch: usize| {
+            let sites = designs.iter().zip(&self.addresses).enumerate();
+            let sites: String =
+                sites.map(|(n, (design, at))| design.render(n, epoch, *at, origin.address)).collect();
+            format!(
+                "userlist people\n group alice\n group bob\n user alice insecure-password alice groups alice\n \
+                 user bob insecure-password bob groups bob\n{sites}frontend epoch\n bind <0>\n http-request return status 20{epoch}"
+            )
+        };
+        let configs = [config(0), config(1)];
+        self.site.start(&configs[0]);
+        let certificates = USERS.map(|user| Some(self.site.path(&format!("{user}.pem"))));
+        let new = |(id, script): (usize, _)| {
+            let script: &Script = script;
+            let design = &designs[script.site];
+            let tls = |visitor: usize| Tls::new(certificates.get(visitor).and_then(Option::as_deref));
+            Conversation {
+                id,
+                script,
+                design,
+                address: self.addresses[script.site],
+                application: &application,
+                tls: std::array::from_fn(|visitor| design.has_tls.then(|| tls(visitor))),
+                connections: [None, None, None],
+                transcript: Transcript::default(),
+            }
+        };
+        let mut conversations: Vec<Conversation<'_>> = scripts.iter().enumerate().map(new).collect();
+        in_parallel(&mut conversations, |conversation| conversation.run(0));
+        self.site.reload(&configs[1]);
+        // HAProxy's old worker accepts connections for a moment after the new one has started.
+        wait_until("the reload", || (0..50).all(|_| get(self.site.at[0], "/", &[]).status == 201));
+        in_parallel(&mut conversations, |conversation| {
+            if is_lb {
+                conversation.revisit();
+            }
+            conversation.connections = [None, None, None];
+            conversation.run(1);
+        });
+        conversations.into_iter().map(|conversation| conversation.transcript).collect()
+    }
+}
+
+fn in_parallel(conversations: &mut [Conversation<'_>], action: impl Fn(&mut Conversation<'_>) + Sync) {
+    let share = conversations.len().div_ceil(THREADS);
+    std::thread::scope(|scope| {
+        for part in conversations.chunks_mut(share) {
+            scope.spawn(|| part.iter_mut().for_each(&action));
+        }
+    });
+}
+
+struct Conversation<'a> {
+    id: usize,
+    script: &'a Script,
+    design: &'a Design,
+    address: SocketAddr,
+    application: &'a Application,
+    /// Per visitor.
+    tls: [Option<Tls>; 3],
+    connections: [Option<Connection>; 3],
+    transcript: Transcript,
+}
+
+impl Conversation<'_> {
+    fn run(&mut self, epoch: usize) {
+        for step in &self.script.steps[epoch] {
+            for mut response in self.send(step, epoch) {
+                self.check_privacy(step, epoch, response.as_ref());
+                if let Some(response) =
+                    response.as_mut().filter(|_| self.design.caches_behind_compression(epoch))
+                {
+                    response.headers.retain(|(name, _)| name != "x-serial");
+                }
+                let protocol = if self.script.uses_http2[step.visitor] { "h2" } else { "h1" };
+                self.transcript.lines.push(format!("{epoch} {protocol} {step:?} => {}", summary(response)));
+            }
+        }
+    }
+
+    /// Repeats the requests of before the reload, on the same connections and for the same URLs.
+    fn revisit(&mut self) {
+        for step in self.script.steps[0].iter().filter(|step| !step.overlaps) {
+            for response in self.send(step, 0) {
+                self.check_privacy(step, 1, response.as_ref());
+            }
+        }
+    }
+
+    /// Returns the response, followed by that of the overlapping long poll if there is one.
+    fn send(&mut self, step: &Step, namespace: usize) -> Vec<Option<Message>> {
+        let user = USERS.get(step.visitor);
+        // URLs and table keys are unique per conversation and epoch.
+        let scope = format!("{}-{namespace}", self.id);
+        let (key, cookie) = (format!("{scope}-{}", step.visitor), user.map(|user| format!("user={user}")));
+        let encode = |user| {
+            format!("Basic {}", base64::engine::general_purpose::STANDARD.encode(format!("{user}:{user}")))
+        };
+        let password = user.filter(|_| step.sends_password).map(encode);
+        let mut headers = vec![("x-key", key.as_str())];
+        headers.extend(cookie.as_deref().map(|value| ("cookie", value)));
+        headers.extend(password.as_deref().map(|value| ("authorization", value)));
+        headers.extend(step.extra_header);
+
+        let (is_http2, slot) = (self.script.uses_http2[step.visitor], &mut self.connections[step.visitor]);
+        let Some(mut connection) =
+            slot.take().or_else(|| Connection::open(self.address, is_http2, self.tls[step.visitor].as_ref()))
+        else {
+            return vec![None];
+        };
+        let poll_target = format!("/poll?{scope}");
+        let poll = (step.overlaps && is_http2).then(|| connection.start("GET", &poll_target, &headers));
+        if let Some(poll) = &poll {
+            assert!(eventually(TIMEOUT, || poll.is_finished() || self.application.holds(&poll_target)));
+        }
+        let response = connection.request(step.method, &format!("{}?{scope}", step.path), &headers);
+        if response.is_none() {
+            return vec![None];
+        }
+        self.application.release(&poll_target);
+        let is_open =
+            response.as_ref().is_some_and(|response| response.header("connection") != Some("close"));
+        let responses = std::iter::once(response).chain(poll.map(|poll| poll.wait())).collect();
+        *slot = Some(connection).filter(|_| is_open);
+        responses
+    }
+
+    fn check_privacy(&mut self, step: &Step, epoch: usize, response: Option<&Message>) {
+        let Some(response) = response else { return };
+        let (visitor, text) =
+            (USERS.get(step.visitor).copied(), format!("{:?} {}", response.headers, response.text()));
+        let has_foreign_data = USERS.into_iter().any(|user| Some(user) != visitor && text.contains(user));
+        let is_intruder = text.contains("members-only") && visitor != Some(self.design.member[epoch]);
+        if has_foreign_data || is_intruder {
+            self.transcript
+                .leaks
+                .push(format!("epoch {epoch} {step:?} => {}", summary(Some(response.clone()))));
+        }
+    }
+}
+
+fn summary(response: Option<Message>) -> String {
+    let Some(response) = response else { return "no response".to_owned() };
+    let compared = response.headers.iter().filter(|(name, _)| !IGNORED_HEADERS.contains(&name.as_str()));
+    let mut headers: Vec<String> = compared.map(|(name, value)| format!("{name}: {value}")).collect();
+    headers.sort();
+    let text = response.text();
+    format!(
+        "{} [{}] {} bytes: {:.20}",
+        response.status,
+        headers.join(" | "),
+        text.len(),
+        text.replace('\n', " ")
+    )
+}

@@ -1,0 +1,62 @@
+//! The random requests of one conversation.
+
+use super::application::PERSONAL;
+use lb_harness::Chance;
+
+/// Index of the visitor without cookie, password or certificate.
+pub(super) const ANONYMOUS: usize = 2;
+
+#[derive(Clone, Debug)]
+pub(super) struct Step {
+    /// Index into `USERS`, or [`ANONYMOUS`].
+    pub(super) visitor: usize,
+    pub(super) method: &'static str,
+    pub(super) path: String,
+    pub(super) sends_password: bool,
+    pub(super) extra_header: Option<(&'static str, &'static str)>,
+    /// On HTTP/2, a long poll is open on the same connection during this request.
+    pub(super) overlaps: bool,
+}
+
+pub(super) struct Script {
+    pub(super) site: usize,
+    /// Per visitor.
+    pub(super) uses_http2: [bool; 3],
+    /// The requests before and after the reload.
+    pub(super) steps: [Vec<Step>; 2],
+}
+
+impl Script {
+    pub(super) fn random(chance: &mut Chance, site: usize) -> Self {
+        // Few distinct paths per conversation make cache hits likely.
+        let personal = format!("/personal/{}", chance.below(PERSONAL.len()));
+        let paths = [
+            "/members",
+            "/members",
+            &personal,
+            &personal,
+            "/public/a",
+            "/public/b",
+            "/login",
+            "/login",
+            "/logout",
+        ];
+        let mut step = || Step {
+            visitor: chance.of(&[0, 0, 1, 1, ANONYMOUS]),
+            method: chance.of(&["GET", "GET", "GET", "GET", "GET", "GET", "HEAD"]),
+            path: chance.of(&paths).to_owned(),
+            sends_password: chance.once_in(4),
+            extra_header: chance.of(&[
+                None,
+                None,
+                None,
+                Some(("accept-encoding", "gzip")),
+                Some(("accept-encoding", "gzip")),
+                Some(("cache-control", "no-cache")),
+            ]),
+            overlaps: chance.once_in(6),
+        };
+        let steps = [8, 5].map(|count| (0..count).map(|_| step()).collect());
+        Self { site, uses_http2: [(); 3].map(|()| chance.once_in(2)), steps }
+    }
+}

@@ -1,0 +1,176 @@
+//! ACME against pebble, the test server of Let's Encrypt.
+
+use crate::support::{
+    client::Tls, message::response, origin::Origin, pki::Ca, require, site::Site, wait_until,
+};
+use lb_harness::debian::Tool;
+use lb_harness::{Launch, NameServer, Proxy, Say, loopback};
+use std::net::SocketAddr;
+use std::os::unix::fs::MetadataExt;
+
+const PEBBLE: Tool = Tool { program: "pebble", package: "pebble" };
+
+/// A frontend that answers challenges on `<1>` and serves `site.pem` on `<0>`.
+pub(crate) const FRONTEND: &str = "frontend f\n bind <0> ssl crt site.pem\n bind <1>\n http-request return content-type text/plain \
+    lf-string %[path,field(-1,/)].%[path,field(-1,/),map(virt@acme)] if { path_beg /.well-known/ }\n";
+
+/// A pebble that validates challenges at `site`, and a name server that knows it as `acme.test`.
+pub(crate) struct Pebble {
+    process: Proxy,
+    pub(crate) dns: NameServer,
+    address: SocketAddr,
+    files: tempfile::TempDir,
+}
+
+impl Pebble {
+    pub(crate) fn start(site: &Site) -> Option<Self> {
+        let (program, files, address) =
+            (require(PEBBLE)?, tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
+        let (pem, dns) =
+            (Ca::new(files.path(), "ca.crt").issue("acme.test", 2), NameServer::start().unwrap());
+        for name in ["acme.test", "a.test", "b.test"] {
+            dns.a(name, Say::Addresses(vec![address.ip()]));
+        }
+        let config = files.path().join("pebble.json");
+        let settings = serde_json::json!({"pebble": {"listenAddress": address.to_string(), "certificate": pem, "privateKey": pem,
+                                                     "httpPort": site.at[1].port(), "tlsPort": site.at[0].port()}});
+        std::fs::write(&config, settings.to_string()).unwrap();
+        let launch = Launch::server(program)
+            .arg("-config")
+            .arg(config)
+            .arg("-dnsserver")
+            .arg(dns.address().to_string());
+        Some(Self {
+            process: launch.env("PEBBLE_VA_NOSLEEP", "1").listening_on(address).start().unwrap(),
+            dns,
+            address,
+            files,
+        })
+    }
+
+    /// Returns the sections that order `site.pem` for `domains` from this server.
+    pub(crate) fn sections(&self, domains: &str) -> String {
+        format!(
+            "global\n httpclient.ssl.ca-file {}/ca.crt\nresolvers default\n nameserver n {}\n\
+             acme ca\n directory https://acme.test:{}/dir\n curves P-256\n map virt@acme\n\
+             crt-store\n load crt site.pem acme ca domains {domains}\n",
+            self.files.path().display(),
+            self.dns.address(),
+            self.address.port()
+        )
+    }
+
+    /// Returns how many accounts and certificates have been created.
+    pub(crate) fn totals(&self) -> [usize; 2] {
+        ["accounts in memory", "Issued certificate serial"]
+            .map(|line| self.process.stdout().matches(line).count())
+    }
+}
+
+/// Returns the sorted names of the certificate that the site serves, and its issuer.
+pub(crate) fn served(at: SocketAddr) -> (Vec<String>, String) {
+    let certificate = Tls::new(None).handshake(at, |_| ()).unwrap().ssl().peer_certificate().unwrap();
+    let mut names: Vec<String> = certificate
+        .subject_alt_names()
+        .iter()
+        .flatten()
+        .filter_map(|name| Some(name.dnsname()?.to_owned()))
+        .collect();
+    names.sort();
+    (names, format!("{:?}", certificate.issuer_name()))
+}
+
+#[test]
+fn certificates_persist_and_follow_the_configuration() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let config =
+        |pebble: &Pebble, domains| format!("global\n crt-base certs\n{}{FRONTEND}", pebble.sections(domains));
+    std::fs::create_dir(site.path("certs")).unwrap();
+    site.start(&config(&pebble, "A.test"));
+    wait_until("the file", || site.path("certs/site.pem").exists());
+    for file in ["certs/site.pem", "certs/ca.account.key"] {
+        assert_eq!(std::fs::metadata(site.path(file)).unwrap().mode() & 0o777, 0o600);
+    }
+
+    site.start(&config(&pebble, "a.test"));
+    assert_eq!(served(site.at[0]).0, ["a.test"]);
+    let status = site.cli("acme status");
+    assert!(
+        status.contains("\tScheduled\t") && !status.contains("\t0d "),
+        "a restart orders nothing: {status}"
+    );
+
+    site.reload(&config(&pebble, "a.test,b.test"));
+    wait_until("the second name", || served(site.at[0]).0 == ["a.test", "b.test"]);
+    assert_eq!(pebble.totals(), [1, 2]);
+
+    let (issuer, other) = (served(site.at[0]).1, Pebble::start(&site).unwrap());
+    wait_until("the second file", || {
+        std::fs::read_to_string(site.path("certs/site.pem")).unwrap().contains("a.test,b.test")
+    });
+    site.start(&config(&other, "a.test,b.test"));
+    wait_until("the other authority's certificate", || served(site.at[0]).1 != issuer);
+}
+
+#[test]
+fn a_reload_keeps_a_running_order_and_takes_a_replaced_file() {
+    let mut site = Site::new();
+    let Some(pebble) = Pebble::start(&site) else { return };
+    let config = format!("{}{FRONTEND}", pebble.sections("a.test"));
+    let by_dns = config.replace("map virt@acme\n", "challenge dns-01\n");
+    site.start(&by_dns);
+    wait_until("the challenge", || site.messages().contains("TXT record"));
+    site.reload(&by_dns);
+    assert!(site.cli("acme challenge_ready site.pem domain a.test").contains("challenge(s) ready"));
+    assert_eq!(pebble.process.stdout().matches("orders in the db").count(), 1);
+
+    site.start(&config);
+    wait_until("the file", || site.path("site.pem").exists());
+    let own = std::fs::read(Ca::new(site.directory(), "ca.crt").issue("a.test", 2)).unwrap();
+    site.write("site.pem", &own);
+    site.reload(&config);
+    assert!(served(site.at[0]).1.contains("\"ca\""));
+    assert_eq!(std::fs::read(site.path("site.pem")).unwrap(), own);
+}
+
+#[test]
+fn retry_after_outlasts_a_reload() {
+    let server = Origin::start(|_| response(429, "Retry-After: 7200\n", ""));
+    let config = format!(
+        "acme ca\n directory http://{}/dir\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n{FRONTEND}",
+        server.address
+    );
+    let site = Site::running(&config);
+    wait_until("the failure", || site.messages().contains("retrying in 7200s"));
+    site.reload(&config);
+    let status = site.cli("acme status");
+    assert!(status.contains("\t0d 1h59m") || status.contains("\t0d 2h00m"), "{status}");
+    assert_eq!(server.requests("/").len(), 1);
+}
+
+#[test]
+fn renewal_information_can_bring_an_order_forward() {
+    let mut site = Site::new();
+    let at = loopback::free_port().unwrap();
+    let server = Origin::start_on(at, move |request| match request.target.as_str() {
+        "/dir" => response(
+            200,
+            "",
+            &format!(
+                r#"{{"renewalInfo": "http://{at}/ari", "newNonce": "http://{at}/nonce", "newAccount": "-"}}"#
+            ),
+        ),
+        _ => response(
+            200,
+            "",
+            r#"{"suggestedWindow": {"start": "2020-01-01T00:00:00Z", "end": "2020-01-02T00:00:00Z"}}"#,
+        ),
+    });
+    let pem = std::fs::read_to_string(Ca::new(site.directory(), "ca.crt").issue("a.test", 0x87)).unwrap();
+    site.write("site.pem", format!("# acme: http://{at}/dir a.test\n{pem}"));
+    site.start(&format!("acme ca\n directory http://{at}/dir\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n{FRONTEND}"));
+    wait_until("the start of an order", || !server.requests("/nonce").is_empty());
+    // The key identifier "key", and the serial number with the sign byte of DER.
+    assert_eq!(server.requests("/ari")[0].target, "/ari/a2V5.AIc");
+}

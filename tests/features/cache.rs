@@ -1,0 +1,97 @@
+//! The cache and compression together with access rules.
+
+use crate::support::{client::get, message::response, origin::Origin, site::Site};
+
+const CACHE: &str = "cache c\n total-max-size 8\n max-object-size 1000000\n max-age 600\n process-vary on\n";
+const GZIP: [(&str, &str); 1] = [("accept-encoding", "gzip")];
+
+/// Starts a caching proxy before an origin that answers with the headers that `x-answer` lists.
+fn site(rules: &str, body: String) -> (Site, Origin) {
+    let origin = Origin::start(move |request| {
+        let headers = request.header("x-answer").unwrap_or("Cache-Control: max-age=600").replace('|', "\n");
+        response(200, &format!("Content-Type: text/plain\n{headers}\n"), &body)
+    });
+    let config = format!(
+        "{CACHE}listen l\n bind <0>\n http-request cache-use c\n http-response cache-store c\n{rules}\n server s {}",
+        origin.address
+    );
+    (Site::running(&config), origin)
+}
+
+#[test]
+fn rules_after_cache_use_apply_to_hits() {
+    let rules = " http-request deny if { hdr(x) deny }\n http-request auth if { hdr(x) auth }\n \
+                 http-request redirect location / if { hdr(x) redirect }";
+    let (site, origin) = site(rules, "page".into());
+    let statuses = ["", "", "deny", "auth", "redirect"].map(|x| get(site.at[0], "/", &[("x", x)]).status);
+    assert_eq!(statuses, [200, 200, 403, 401, 302]);
+    assert_eq!(origin.requests("/").len(), 1);
+}
+
+#[test]
+fn private_and_stale_responses_are_not_reused() {
+    let (site, origin) = site("", "page".into());
+    let answers = [
+        "Cache-Control: max-age=600, no-cache=\"Set-Cookie\"|Set-Cookie: a=1",
+        "Cache-Control: max-age=600, private=\"Set-Cookie\"|Set-Cookie: a=1",
+        "Cache-Control: max-age=600|Pragma: no-cache",
+        "Cache-Control: max-age=-1",
+        "Expires: Fri, 99 Jan 2100 00:00:00 GMT",
+        "Date: Fri, 01 Jan 2100 00:00:00 GMT|Expires: Fri, 01 Jan 2100 00:01:00 GMT|Age: 120",
+    ];
+    for (number, answer) in answers.into_iter().enumerate() {
+        let target = format!("/{number}");
+        for _ in 0..2 {
+            get(site.at[0], &target, &[("x-answer", answer)]);
+        }
+        assert_eq!(origin.requests(&target).len(), 2, "{answer}");
+    }
+    for directive in ["", "max-age=0"] {
+        get(site.at[0], "/fresh", &[("cache-control", directive)]);
+    }
+    assert_eq!(origin.requests("/fresh").len(), 2);
+}
+
+#[test]
+fn refreshing_an_object_frees_the_previous_copy() {
+    let (site, _origin) = site("", "x".repeat(500_000));
+    get(site.at[0], "/first", &[]);
+    let before = site.peak_memory();
+    for _ in 0..300 {
+        get(site.at[0], "/", &[("cache-control", "no-cache")]);
+    }
+    assert!(site.peak_memory() - before < 50_000);
+}
+
+#[test]
+fn hits_and_services_are_compressed() {
+    let rules = " filter cache c\n filter compression\n compression algo gzip\n stats uri /stats\n \
+                 http-request use-service prometheus-exporter if { path /metrics }";
+    let (site, origin) = site(rules, "page ".repeat(500));
+    for target in ["/", "/", "/stats", "/metrics"] {
+        let response = get(site.at[0], target, &GZIP);
+        assert_eq!(response.header("content-encoding"), Some("gzip"), "{target}");
+        assert!(response.text().len() >= 2500);
+    }
+    assert_eq!(origin.requests("/").len(), 1);
+}
+
+#[test]
+fn compression_keeps_vary_and_combines_sections() {
+    let origin = Origin::start(|request| {
+        response(
+            200,
+            &format!("Content-Type: text{}\nVary: Cookie\nVary: Origin\n", request.target),
+            &"page ".repeat(500),
+        )
+    });
+    let site = Site::running(&format!(
+        "frontend f\n bind <0>\n compression algo gzip\n default_backend b\nbackend b\n compression type text/css\n server s {}",
+        origin.address
+    ));
+    let compressed = get(site.at[0], "/css", &GZIP);
+    assert_eq!(compressed.header("content-encoding"), Some("gzip"));
+    let headers = format!("{:?}", compressed.headers);
+    assert!(["Cookie", "Origin", "Accept-Encoding"].iter().all(|name| headers.contains(name)), "{headers}");
+    assert_eq!(get(site.at[0], "/html", &GZIP).header("content-encoding"), None);
+}

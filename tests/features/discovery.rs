@@ -1,0 +1,74 @@
+//! Service discovery with responses that real registries give only under rare conditions.
+
+use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use serde_json::{Value, json};
+
+const CHUNKED: &str = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+
+fn slice(name: &str, pod: usize) -> Value {
+    json!({"metadata": {"name": name, "resourceVersion": "1"}, "addressType": "IPv4", "ports": [{"port": 1}],
+           "endpoints": [{"addresses": ["127.0.0.1"], "targetRef": {"name": format!("pod{pod}")}}]})
+}
+
+#[test]
+fn kubernetes_lists_are_paged_and_events_are_batched() {
+    let api = Origin::start(|request| {
+        if request.target.contains("watch=") {
+            let event = |pod| format!("{}\n", json!({"type": "MODIFIED", "object": slice("a", pod)}));
+            let events: String = (2..=1000).map(event).collect();
+            return format!("{CHUNKED}{:x}\r\n{events}\r\n", events.len()).into_bytes();
+        }
+        let list = match request.target.contains("continue=x%2F1") {
+            false => json!({"metadata": {"continue": "x/1"}, "items": [slice("a", 0)]}),
+            true => json!({"metadata": {"resourceVersion": "1"}, "items": [slice("b", 1)]}),
+        };
+        response(200, "", &list.to_string())
+    });
+    let site = Site::running(&format!("backend b\n discover kubernetes http://{} ns/web", api.address));
+    wait_until("the last event", || site.servers("b") == ["pod1", "pod1000"]);
+}
+
+#[test]
+fn a_watch_that_ends_at_once_is_reopened_with_back_off() {
+    let api = Origin::start(|request| match request.target.contains("watch=") {
+        true => format!("{CHUNKED}0\r\n\r\n").into_bytes(),
+        false => response(200, "", r#"{"metadata": {"resourceVersion": "1"}}"#),
+    });
+    let site = Site::running(&format!("backend b\n discover kubernetes http://{} ns/web", api.address));
+    wait_until("a second watch", || api.requests("watch=").len() >= 2);
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    drop(site);
+    assert!(api.requests("watch=").len() < 10);
+}
+
+#[test]
+fn consul_results_that_acls_filter_keep_the_servers() {
+    let consul = Origin::start(|request| match request.target.contains("index=") {
+        false => response(
+            200,
+            "X-Consul-Index: 1\n",
+            r#"[{"Node":{"Node":"n","Address":"localhost"},"Service":{"ID":"a","Port":1}},
+                                                        {"Node":{"Node":"n","Address":"127.0.0.1"},"Service":{"ID":"portless"}}]"#,
+        ),
+        true => response(200, "X-Consul-Index: 2\nX-Consul-Results-Filtered-By-ACLs: true\n", "[]"),
+    });
+    let site = Site::running(&format!("backend b\n discover consul http://{} web", consul.address));
+    wait_until("the warning", || site.messages().contains("may not read"));
+    assert_eq!(site.servers("b"), ["n.a"]);
+}
+
+#[test]
+fn ten_thousand_servers_come_survive_a_reload_and_go() {
+    let mut site = Site::new();
+    let config = "backend b\n discover file servers max 10000";
+    site.write(
+        "servers",
+        (0..10_000).fold("\u{feff}".to_owned(), |text, n| text + &format!("s{n} 127.0.0.1:1\r")),
+    );
+    site.start(config);
+    wait_until("all servers", || site.servers("b").len() == 10_000);
+    site.reload(config);
+    assert_eq!(site.servers("b").len(), 10_000);
+    site.write("servers", "s7 127.0.0.1:1\n");
+    wait_until("one server", || site.servers("b") == ["s7"]);
+}

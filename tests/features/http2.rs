@@ -1,0 +1,102 @@
+//! State that the streams of an HTTP/2 connection share.
+
+use crate::support::client::{Connection, get};
+use crate::support::{message::response, origin::Origin, site::Site, wait_until};
+use std::io::Write;
+use std::net::TcpStream;
+use std::sync::{Arc, Barrier};
+
+#[test]
+fn a_long_poll_does_not_undo_a_logout() {
+    let barrier = Arc::new(Barrier::new(2));
+    let held = Arc::clone(&barrier);
+    let origin = Origin::start(move |_| ([held.wait(), held.wait()], response(200, "", "")).1);
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n http-request set-var(sess.user) str(alice) if {{ path /login }}\n \
+         http-request unset-var(sess.user) if {{ path /logout }}\n \
+         http-request return hdr user <%[var(sess.user)]> unless {{ path /poll }}\n server s {}",
+        origin.address
+    ));
+    let mut connection = Connection::open(site.at[0], true, None).unwrap();
+    connection.get("/login", &[]).unwrap();
+    let poll = connection.start("GET", "/poll", &[]);
+    barrier.wait();
+    connection.get("/logout", &[]).unwrap();
+    barrier.wait();
+    poll.wait().unwrap();
+    assert_eq!(connection.get("/", &[]).unwrap().header("user"), Some("<>"));
+}
+
+#[test]
+fn streams_reuse_their_clients_private_connection() {
+    let origin = Origin::start(|_| response(401, "WWW-Authenticate: Basic realm=a, NTLM\n", ""));
+    let site =
+        Site::running(&format!("listen l\n bind <0>\n http-reuse always\n server s {}", origin.address));
+    let mut clients = [0, 1].map(|_| Connection::open(site.at[0], true, None).unwrap());
+    for client in [0, 1, 0, 1] {
+        clients[client].get(&format!("/{client}"), &[]).unwrap();
+    }
+    let targets = |requests: &Vec<crate::support::message::Message>| {
+        requests.iter().map(|one| one.target.clone()).collect::<String>()
+    };
+    assert_eq!(origin.connections().iter().map(targets).collect::<Vec<_>>(), ["/0/0", "/1/1"]);
+}
+
+#[test]
+fn paused_downloads_do_not_block_a_shared_server_connection() {
+    let origin = Origin::start(|request| {
+        response(200, "", &"x".repeat(if request.target == "/large" { 4 << 20 } else { 65_536 }))
+    });
+    let site = Site::running(&format!(
+        "listen l\n bind <0>\n http-reuse always\n server s {} proto h2",
+        origin.address
+    ));
+    // The preface, empty settings, and a GET of /large from a client that never opens its window.
+    let request = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0\0\0\x0d\x01\x05\0\0\0\x01\x82\x86\x04\x06/large\x01\x01a";
+    let mut paused = Vec::new();
+    while paused.len() < 16 {
+        assert_eq!(get(site.at[0], "/small", &[]).body.len(), 65_536);
+        let mut client = TcpStream::connect(site.at[0]).unwrap();
+        client.write_all(request).unwrap();
+        paused.push(client);
+        wait_until("the download", || origin.requests("/large").len() == paused.len());
+    }
+}
+
+#[test]
+fn a_small_header_table_is_acknowledged() {
+    let site = Site::running("frontend f\n bind <0>\n http-request return");
+    let mut client = TcpStream::connect(site.at[0]).unwrap();
+    client.set_read_timeout(Some(crate::support::TIMEOUT)).unwrap();
+    // SETTINGS_HEADER_TABLE_SIZE = 0, then a GET of /.
+    client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0\x01\0\0\0\0\0\0\x06\x01\x05\0\0\0\x01\x82\x86\x84\x01\x01a").unwrap();
+    loop {
+        let mut head = [0; 9];
+        std::io::Read::read_exact(&mut client, &mut head).unwrap();
+        let mut payload = vec![0; head[2].into()];
+        std::io::Read::read_exact(&mut client, &mut payload).unwrap();
+        if head[3] == 1 {
+            return assert_eq!(payload[0], 0x20, "HEADERS starts with a dynamic table size update");
+        }
+    }
+}
+
+#[test]
+fn a_trailers_only_response_gains_no_content_length() {
+    let origin = Origin::start(|_| {
+        b"HTTP/1.1 200 OK\r\ncontent-type: application/grpc\r\ngrpc-status: 5\r\n\r\n".to_vec()
+    });
+    let site = Site::running(&format!("listen l\n bind <0>\n server s {} proto h2", origin.address));
+    let response = Connection::open(site.at[0], true, None).unwrap().request("POST", "/", &[]).unwrap();
+    assert_eq!((response.header("grpc-status"), response.header("content-length")), (Some("5"), None));
+}
+
+#[test]
+fn checks_may_name_version_2() {
+    let origin = Origin::start(|_| response(200, "", ""));
+    let site = Site::running(&format!(
+        "backend b\n option httpchk GET / HTTP/2\n server s {} proto h2 check",
+        origin.address
+    ));
+    wait_until("a successful check", || site.stat("b", "s", "check_status") == "L7OK");
+}

@@ -1,0 +1,104 @@
+//! What operators see and rely on while traffic runs: counters, dumps, peers and systemd.
+
+use crate::support::{TIMEOUT, client::get, site::Site, wait_until};
+use std::io::Write;
+use std::net::{TcpListener, TcpStream};
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+#[test]
+fn bytes_are_counted_while_a_transfer_runs() {
+    let mut site = Site::new();
+    let server = TcpListener::bind(site.at[1]).unwrap();
+    site.start(
+        "listen l\n mode tcp\n option contstats\n bind <0>\n stick-table type ip size 9 store bytes_in_cnt\n \
+         tcp-request connection track-sc0 src\n server s <1>",
+    );
+    let mut client = TcpStream::connect(site.at[0]).unwrap();
+    std::thread::spawn(move || std::io::copy(&mut server.accept().unwrap().0, &mut std::io::sink()));
+    wait_until("counted bytes", || {
+        client.write_all(&[0; 10_000]).unwrap();
+        site.stat("l", "FRONTEND", "bin") != "0" && !site.cli("show table l").contains("bytes_in_cnt=0")
+    });
+}
+
+#[test]
+fn show_sess_applies_its_filters() {
+    let mut site = Site::new();
+    let _server = TcpListener::bind(site.at[1]).unwrap();
+    site.start("global\n maxsslconn 77\nlisten l\n mode tcp\n bind <0>\n server s <1>\nlisten idle\n bind <2>\n server s <1>");
+    let _client = TcpStream::connect(site.at[0]).unwrap();
+    wait_until("the session", || site.cli("show sess server l/s").contains("srv=s"));
+    for filter in ["older 1h", "backend idle", "frontend idle", "server idle/s"] {
+        assert_eq!(site.cli(&format!("show sess {filter}")).trim(), "", "{filter}");
+    }
+    assert!(site.cli("show info").contains("MaxSslConns: 77\n"));
+}
+
+#[test]
+fn large_dumps_are_streamed() {
+    let backends: String = (0..1000).map(|n| format!("backend b{n}\n server s 127.0.0.1:1\n")).collect();
+    let site = Site::running(&format!(
+        "{backends}frontend f\n bind <0>\n http-request use-service prometheus-exporter"
+    ));
+    let before = site.peak_memory();
+    assert!(site.cli("show stat json").len() > 20 << 20);
+    assert!(get(site.at[0], "/", &[]).text().contains("proxy=\"b999\""));
+    assert!(site.peak_memory() - before < 15_000);
+}
+
+#[test]
+fn a_content_rule_waits_for_its_tracking_key() {
+    let mut site = Site::new();
+    let _server = TcpListener::bind(site.at[1]).unwrap();
+    site.start(
+        "listen l\n mode tcp\n bind <0>\n stick-table type binary len 4 size 9 store conn_cnt\n tcp-request inspect-delay 60s\n \
+         tcp-request content track-sc0 req.payload(0,4)\n server s <1>",
+    );
+    let mut client = TcpStream::connect(site.at[0]).unwrap();
+    wait_until("the session", || site.cli("show sess").contains("fe=l "));
+    client.write_all(b"AAAA").unwrap();
+    wait_until("the entry", || site.cli("show table l").contains("key=41414141"));
+}
+
+#[test]
+fn peers_that_restart_together_learn_from_the_third() {
+    let mut peers = [(); 3].map(|()| Site::new());
+    let lines: String =
+        peers.iter().enumerate().map(|(n, peer)| format!(" peer p{n} {}\n", peer.at[1])).collect();
+    let config = |n: usize| {
+        format!("global\n localpeer p{n}\npeers all\n{lines} table t type string size 9 store gpc0")
+    };
+    let has_entry = |peer: &Site| peer.cli("show table all/t").contains("key=a");
+    peers[0].start(&config(0));
+    peers[0].cli("set table all/t key a data.gpc0 1");
+    peers[1].start(&config(1));
+    peers[2].start(&config(2));
+    wait_until("the first sync", || peers.iter().all(has_entry));
+    let info = peers[0].cli("show info");
+    let pid = nix::unistd::Pid::from_raw(
+        info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap().parse().unwrap(),
+    );
+    // The restarted peers meet each other first, and neither has anything to teach.
+    nix::sys::signal::kill(pid, nix::sys::signal::SIGSTOP).unwrap();
+    peers[1].start("frontend f\n bind <0>");
+    peers[2].start(&config(2));
+    peers[1].start(&config(1));
+    std::thread::sleep(std::time::Duration::from_secs(1));
+    nix::sys::signal::kill(pid, nix::sys::signal::SIGCONT).unwrap();
+    wait_until("the second sync", || peers.iter().all(has_entry));
+}
+
+#[test]
+fn an_abstract_notify_socket_is_notified() {
+    let name = format!("lb-test-{}", std::process::id());
+    let socket = UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(&name).unwrap()).unwrap();
+    socket.set_read_timeout(Some(TIMEOUT)).unwrap();
+    let mut site = Site::new();
+    site.start_with("frontend f\n bind <0>", |launch| {
+        launch.arg("-Ws").env("NOTIFY_SOCKET", format!("@{name}"))
+    });
+    let mut message = [0; 8];
+    socket.recv(&mut message).unwrap();
+    assert_eq!(&message, b"READY=1\n");
+}

@@ -1,0 +1,104 @@
+//! A server that answers with a closure's bytes, over HTTP/1.1 or clear-text HTTP/2.
+
+use super::RUNTIME;
+use super::message::Message;
+use lb_harness::loopback;
+use std::io::{BufReader, Write};
+use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+use std::thread;
+
+type Handler = Arc<dyn Fn(&Message) -> Vec<u8> + Send + Sync>;
+
+pub(crate) struct Origin {
+    pub(crate) address: SocketAddr,
+    /// The requests of each connection, in the order of accept.
+    connections: Arc<Mutex<Vec<Vec<Message>>>>,
+    is_stopped: Arc<AtomicBool>,
+}
+
+impl Origin {
+    /// Starts a server. `handler` returns an HTTP/1.1 response and may block.
+    pub(crate) fn start(handler: impl Fn(&Message) -> Vec<u8> + Send + Sync + 'static) -> Self {
+        Self::start_on(loopback::free_port().unwrap(), handler)
+    }
+
+    pub(crate) fn start_on(
+        address: SocketAddr,
+        handler: impl Fn(&Message) -> Vec<u8> + Send + Sync + 'static,
+    ) -> Self {
+        let listener = TcpListener::bind(address).unwrap();
+        let origin = Self { address, connections: Arc::default(), is_stopped: Arc::default() };
+        let (connections, is_stopped) = (Arc::clone(&origin.connections), Arc::clone(&origin.is_stopped));
+        let handler: Handler = Arc::new(handler);
+        thread::spawn(move || {
+            for (number, stream) in
+                listener.incoming().flatten().take_while(|_| !is_stopped.load(Relaxed)).enumerate()
+            {
+                connections.lock().unwrap().push(Vec::new());
+                let (connections, handler) = (Arc::clone(&connections), Arc::clone(&handler));
+                let recording: Handler = Arc::new(move |request| {
+                    connections.lock().unwrap()[number].push(request.clone());
+                    handler(request)
+                });
+                thread::spawn(move || serve(stream, recording));
+            }
+        });
+        origin
+    }
+
+    pub(crate) fn connections(&self) -> Vec<Vec<Message>> {
+        self.connections.lock().unwrap().clone()
+    }
+
+    /// Returns the requests whose target contains `part`.
+    pub(crate) fn requests(&self, part: &str) -> Vec<Message> {
+        self.connections().into_iter().flatten().filter(|request| request.target.contains(part)).collect()
+    }
+}
+
+impl Drop for Origin {
+    fn drop(&mut self) {
+        self.is_stopped.store(true, Relaxed);
+        // Wakes the accepting thread.
+        let _ = TcpStream::connect(self.address);
+    }
+}
+
+fn serve(stream: TcpStream, handler: Handler) -> Option<()> {
+    let mut start = [0; 3];
+    stream.set_nodelay(true).ok()?;
+    stream.peek(&mut start).ok()?;
+    if &start == b"PRI" {
+        stream.set_nonblocking(true).ok()?;
+        RUNTIME.spawn(serve_http2(stream, handler));
+        return None;
+    }
+    let mut stream = BufReader::new(stream);
+    loop {
+        let request = Message::read(&mut stream, false)?;
+        let mut response = handler(&request);
+        if request.method == "HEAD" {
+            response.truncate(response.windows(4).position(|end| end == b"\r\n\r\n")? + 4);
+        }
+        stream.get_mut().write_all(&response).ok()?;
+    }
+}
+
+async fn serve_http2(stream: TcpStream, handler: Handler) -> Option<()> {
+    let mut connection = h2::server::handshake(tokio::net::TcpStream::from_std(stream).ok()?).await.ok()?;
+    loop {
+        let (request, mut respond) = connection.accept().await?.ok()?;
+        let (method, target) = (request.method().to_string(), request.uri().path_and_query()?.to_string());
+        let request = Message { method, target, ..Message::default() }.with_headers(request.headers());
+        let handler = Arc::clone(&handler);
+        tokio::task::spawn_blocking(move || {
+            let response = Message::read(&mut &handler(&request)[..], request.method == "HEAD")?;
+            let head = http::Response::builder().status(response.status);
+            let head = response.headers.iter().fold(head, |head, (name, value)| head.header(name, value));
+            let mut body = respond.send_response(head.body(()).ok()?, response.body.is_empty()).ok()?;
+            body.send_data(response.body.into(), true).ok()
+        });
+    }
+}

@@ -1,0 +1,144 @@
+//! A certificate authority that issues certificates, CRLs and OCSP responses.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use openssl::asn1::{Asn1Object, Asn1OctetString, Asn1Time};
+use openssl::bn::BigNum;
+use openssl::ec::{EcGroup, EcKey};
+use openssl::hash::{MessageDigest, hash};
+use openssl::nid::Nid;
+use openssl::pkey::{PKey, Private};
+use openssl::sign::Signer;
+use openssl::x509::extension::{BasicConstraints, SubjectAlternativeName};
+use openssl::x509::{X509, X509Builder, X509Extension, X509NameBuilder};
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::time::{SystemTime, UNIX_EPOCH};
+
+/// `AlgorithmIdentifier` of ECDSA with SHA-256.
+const SIGNATURE_ALGORITHM: &[u8] = b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
+
+/// The authority key identifier of every certificate.
+const KEY_ID: &[u8] = b"key";
+
+pub(crate) struct Ca {
+    directory: PathBuf,
+    certificate: X509,
+    key: PKey<Private>,
+}
+
+fn now() -> i64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed()
+}
+
+fn template(name: &str, serial: u8) -> (X509Builder, PKey<Private>) {
+    let key = EcKey::generate(&EcGroup::from_curve_name(Nid::X9_62_PRIME256V1).unwrap()).unwrap();
+    let key = PKey::from_ec_key(key).unwrap();
+    let mut subject = X509NameBuilder::new().unwrap();
+    subject.append_entry_by_nid(Nid::COMMONNAME, name).unwrap();
+    let (subject, mut builder) = (subject.build(), X509::builder().unwrap());
+    builder.set_version(2).unwrap();
+    builder.set_serial_number(&BigNum::from_u32(serial.into()).unwrap().to_asn1_integer().unwrap()).unwrap();
+    builder.set_subject_name(&subject).unwrap();
+    builder.set_issuer_name(&subject).unwrap();
+    builder.set_pubkey(&key).unwrap();
+    builder.set_not_before(&Asn1Time::from_unix(now() - 3600).unwrap()).unwrap();
+    builder.set_not_after(&Asn1Time::days_from_now(30).unwrap()).unwrap();
+    (builder, key)
+}
+
+fn extension(name: &str, value: &[u8]) -> X509Extension {
+    let (name, value) =
+        (Asn1Object::from_str(name).unwrap(), Asn1OctetString::new_from_bytes(value).unwrap());
+    X509Extension::new_from_der(&name, false, &value).unwrap()
+}
+
+/// Encodes one DER element.
+fn der(tag: u8, parts: &[&[u8]]) -> Vec<u8> {
+    let content = parts.concat();
+    let length = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+        [0, low @ ..0x80] => vec![low],
+        [0, low] => vec![0x81, low],
+        [high, low] => vec![0x82, high, low],
+    };
+    [&[tag], &length[..], &content].concat()
+}
+
+/// Encodes the time `offset` seconds from now as a `GeneralizedTime`.
+fn time(offset: i64) -> Vec<u8> {
+    let time = jiff::Timestamp::from_second(now() + offset).unwrap();
+    der(0x18, &[time.strftime("%Y%m%d%H%M%SZ").to_string().as_bytes()])
+}
+
+impl Ca {
+    /// Creates an authority with the common name "ca" and writes its certificate to `file`.
+    pub(crate) fn new(directory: &Path, file: &str) -> Self {
+        let (mut builder, key) = template("ca", 1);
+        builder.append_extension(BasicConstraints::new().critical().ca().build().unwrap()).unwrap();
+        builder.sign(&key, MessageDigest::sha256()).unwrap();
+        let certificate = builder.build();
+        std::fs::write(directory.join(file), certificate.to_pem().unwrap()).unwrap();
+        Self { directory: directory.to_owned(), certificate, key }
+    }
+
+    /// Writes `NAME.pem` with a certificate for the host or IP address `name`, its chain and its key.
+    pub(crate) fn issue(&self, name: &str, serial: u8) -> PathBuf {
+        self.issue_with_responder(name, serial, None)
+    }
+
+    pub(crate) fn issue_with_responder(&self, name: &str, serial: u8, url: Option<&str>) -> PathBuf {
+        let (mut builder, key) = template(name, serial);
+        builder.set_issuer_name(self.certificate.subject_name()).unwrap();
+        let mut names = SubjectAlternativeName::new();
+        if name.parse::<IpAddr>().is_ok() {
+            names.ip(name)
+        } else {
+            names.dns(name)
+        };
+        builder.append_extension(names.build(&builder.x509v3_context(None, None)).unwrap()).unwrap();
+        builder
+            .append_extension(extension("authorityKeyIdentifier", &der(0x30, &[&der(0x80, &[KEY_ID])])))
+            .unwrap();
+        if let Some(url) = url {
+            let access =
+                der(0x30, &[b"\x06\x08\x2b\x06\x01\x05\x05\x07\x30\x01", &der(0x86, &[url.as_bytes()])]);
+            builder.append_extension(extension("authorityInfoAccess", &der(0x30, &[&access]))).unwrap();
+        }
+        builder.sign(&self.key, MessageDigest::sha256()).unwrap();
+        let parts = [builder.build().to_pem(), self.certificate.to_pem(), key.private_key_to_pem_pkcs8()];
+        let path = self.directory.join(format!("{name}.pem"));
+        std::fs::write(&path, parts.map(Result::unwrap).concat()).unwrap();
+        path
+    }
+
+    fn sign(&self, content: &[u8]) -> Vec<u8> {
+        let signature =
+            Signer::new(MessageDigest::sha256(), &self.key).unwrap().sign_oneshot_to_vec(content).unwrap();
+        der(0x30, &[content, SIGNATURE_ALGORITHM, &der(0x03, &[&[0], &signature])])
+    }
+
+    /// Returns a CRL in PEM that revokes the certificate with `serial`.
+    pub(crate) fn crl(&self, serial: u8) -> String {
+        let revoked = der(0x30, &[&der(0x30, &[&[2, 1, serial], &time(-60)])]);
+        let issuer = self.certificate.subject_name().to_der().unwrap();
+        let list =
+            der(0x30, &[&[2, 1, 1], SIGNATURE_ALGORITHM, &issuer, &time(-60), &time(86_400), &revoked]);
+        let text = STANDARD.encode(self.sign(&list));
+        let lines: Vec<&str> = text.as_bytes().chunks(64).map(|line| str::from_utf8(line).unwrap()).collect();
+        format!("-----BEGIN X509 CRL-----\n{}\n-----END X509 CRL-----\n", lines.join("\n"))
+    }
+
+    /// Returns a "good" OCSP response for `serial` that `signer` signs and that lasts `seconds`.
+    pub(crate) fn ocsp_response(&self, serial: u8, signer: &Self, seconds: i64) -> Vec<u8> {
+        let sha1 = |bytes: &[u8]| der(0x04, &[&hash(MessageDigest::sha1(), bytes).unwrap()]);
+        let (name, key) =
+            (self.certificate.subject_name().to_der().unwrap(), self.key.public_key_to_der().unwrap());
+        let algorithm = b"\x30\x09\x06\x05\x2b\x0e\x03\x02\x1a\x05\x00";
+        // An uncompressed P-256 point has 65 bytes.
+        let id = der(0x30, &[algorithm, &sha1(&name), &sha1(&key[key.len() - 65..]), &[2, 1, serial]]);
+        let single = der(0x30, &[&id, &[0x80, 0], &time(-60), &der(0xa0, &[&time(seconds)])]);
+        let basic = signer.sign(&der(0x30, &[&der(0xa1, &[&name]), &time(-60), &der(0x30, &[&single])]));
+        let bytes = der(0x30, &[b"\x06\x09\x2b\x06\x01\x05\x05\x07\x30\x01\x01", &der(0x04, &[&basic])]);
+        der(0x30, &[&[0x0a, 1, 0], &der(0xa0, &[&bytes])])
+    }
+}

@@ -1,0 +1,139 @@
+//! A proxy in master-worker mode, with a working directory and addresses of its own.
+
+use super::{TIMEOUT, wait_until};
+use lb_harness::{Launch, Proxy, command, loopback};
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use tempfile::TempDir;
+
+const PRELUDE: &str = "global\n nbthread 1\n stats socket unix@admin.sock level admin\n\
+    defaults\n mode http\n timeout connect 20s\n timeout client 60s\n timeout server 60s\n";
+
+pub(crate) struct Site {
+    proxy: Option<Proxy>,
+    directory: TempDir,
+    pub(crate) program: PathBuf,
+    /// What `<0>` to `<3>` stand for in a configuration.
+    pub(crate) at: [SocketAddr; 4],
+}
+
+impl Site {
+    pub(crate) fn new() -> Self {
+        let program =
+            std::env::var_os("LB_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into()).into();
+        let at = [(); 4].map(|()| loopback::free_port().unwrap());
+        Self { proxy: None, directory: tempfile::tempdir().unwrap(), program, at }
+    }
+
+    pub(crate) fn running(config: &str) -> Self {
+        let mut site = Self::new();
+        site.start(config);
+        site
+    }
+
+    pub(crate) fn directory(&self) -> &Path {
+        self.directory.path()
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.directory().join(name)
+    }
+
+    pub(crate) fn write(&self, name: &str, content: impl AsRef<[u8]>) {
+        let path = self.path(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, content).unwrap();
+    }
+
+    fn configure(&self, config: &str) {
+        let addresses = self.at.iter().enumerate();
+        let config = addresses
+            .fold(config.to_owned(), |text, (n, at)| text.replace(&format!("<{n}>"), &at.to_string()));
+        self.write("haproxy.cfg", format!("{PRELUDE}{config}\n"));
+    }
+
+    /// Starts the proxy with `config` after a common prelude. Stops a previous process first.
+    #[track_caller]
+    pub(crate) fn start(&mut self, config: &str) {
+        self.start_with(config, |launch| launch);
+    }
+
+    #[track_caller]
+    pub(crate) fn start_with(&mut self, config: &str, adjust: impl FnOnce(Launch) -> Launch) {
+        self.proxy = None;
+        self.configure(config);
+        let launch = Launch::server(&self.program).arg("-C").arg(self.directory());
+        let launch = ["-W", "-db", "-S", "unix@master.sock", "-f", "haproxy.cfg"]
+            .into_iter()
+            .fold(launch, Launch::arg);
+        let proxy = self.proxy.insert(adjust(launch).start().unwrap());
+        wait_until("the start", || proxy.stderr().contains("Loading success") || !proxy.is_running());
+        assert!(proxy.is_running(), "{}", proxy.stderr());
+    }
+
+    #[track_caller]
+    pub(crate) fn reload(&self, config: &str) {
+        self.configure(config);
+        let output = command(&self.path("master.sock"), "reload", TIMEOUT).unwrap();
+        assert!(output.contains("Success=1"), "{output}");
+    }
+
+    /// Runs `-c`. Returns the messages, as an error if the configuration is refused.
+    pub(crate) fn check(&self, config: &str) -> Result<String, String> {
+        self.configure(config);
+        let output = Command::new(&self.program)
+            .args(["-c", "-f", "haproxy.cfg"])
+            .current_dir(self.directory())
+            .output()
+            .unwrap();
+        let messages = String::from_utf8_lossy(&output.stderr).into_owned();
+        if output.status.success() { Ok(messages) } else { Err(messages) }
+    }
+
+    pub(crate) fn cli(&self, line: &str) -> String {
+        command(&self.path("admin.sock"), line, TIMEOUT).unwrap()
+    }
+
+    /// Returns one field of `show stat`.
+    pub(crate) fn stat(&self, proxy: &str, server: &str, field: &str) -> String {
+        let csv = self.cli("show stat");
+        let column = csv.lines().next().unwrap().split(',').position(|name| name == field).unwrap();
+        let row = csv.lines().find(|row| row.starts_with(&format!("{proxy},{server},")));
+        row.and_then(|row| row.split(',').nth(column)).unwrap_or_default().to_owned()
+    }
+
+    /// Returns the sorted names of a backend's servers.
+    pub(crate) fn servers(&self, backend: &str) -> Vec<String> {
+        let state = self.cli(&format!("show servers state {backend}"));
+        let mut names: Vec<String> =
+            state.lines().skip(2).filter_map(|row| Some(row.split(' ').nth(3)?.to_owned())).collect();
+        names.sort();
+        names
+    }
+
+    pub(crate) fn messages(&self) -> String {
+        self.proxy.as_ref().unwrap().stderr()
+    }
+
+    /// Returns the worker's peak resident memory in KiB.
+    pub(crate) fn peak_memory(&self) -> u64 {
+        let info = self.cli("show info");
+        let pid = info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+        peak.trim().trim_end_matches(" kB").parse().unwrap()
+    }
+}
+
+impl Drop for Site {
+    fn drop(&mut self) {
+        if let Some(proxy) = self.proxy.as_ref().filter(|_| std::thread::panicking()) {
+            proxy
+                .stderr()
+                .lines()
+                .filter(|line| !line.contains(" stopped ("))
+                .for_each(|line| eprintln!("{line}"));
+        }
+    }
+}
