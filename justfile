@@ -27,9 +27,17 @@ instructions *ARGUMENTS:
 oracle:
     tests/oracle
 
-# COUNT conversations made up from a number, by default another each time, with HAProxy 3.2 and lb.
+# COUNT random HTTP/1 exchanges and COUNT conversations on random configurations, compared with HAProxy 3.2.
 conversations COUNT="50000" SEED=`date +%s`:
     LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} cargo test --release --workspace --test conversations -- --nocapture
+
+# Service discovery against real servers. Without consul, etcd and kube-apiserver on the PATH, micromamba installs them from conda-forge.
+registries:
+    #!/usr/bin/env bash
+    set -euo pipefail
+    export PATH="$PATH:$PWD/target/registries/bin"
+    hash consul etcd kube-apiserver 2>/dev/null || micromamba create -y -p "$PWD/target/registries" -c conda-forge consul etcd kubernetes-server
+    LB_DEMAND_TOOLS=1 cargo test --release --workspace --test features -- --ignored --test-threads 1 registries::
 
 # COUNT operations on stick tables made up from a number, by default another each time, with HAProxy 3.2 and lb.
 tables COUNT="100000" SEED=`date +%s`:

@@ -48,8 +48,6 @@ use std::time::Duration;
 /// A compiled frontend.
 #[derive(Debug)]
 pub struct Frontend {
-    /// Bytes that a running transfer may be ahead of the byte counters; 0 with `option contstats`.
-    pub(crate) max_counter_lag: u64,
     /// The name.
     pub name: String,
     /// `description`.

@@ -305,6 +305,7 @@ mod tests {
             threads: 1,
             cluster: None,
             identity: None,
+            broker: None,
         };
         let monitor = Monitor {
             messages: &messages,

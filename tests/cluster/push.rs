@@ -248,6 +248,8 @@ fn a_node_that_lost_its_data_holds_up_no_push_and_takes_the_file_once_it_is_adde
     let said = fleet.push_well(0, &three, "--watch 1");
     assert!(said.contains("runs on lb1 and lb2.\nlb3 does not answer (not the node that it was: "), "{said}");
     let added = format!("cluster add-node lb3 {}", fleet.links[2]);
-    assert_eq!(fleet.shown(0, &added), "\n");
+    // A follower forwards the command to the leader.
+    let follower = usize::from(fleet.leader() == 0);
+    assert_eq!(fleet.shown(follower, &added), "\n");
     fleet.assert_runs("three", &three);
 }

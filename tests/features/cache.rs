@@ -54,8 +54,19 @@ fn private_and_stale_responses_are_not_reused() {
 
 #[test]
 fn refreshing_an_object_frees_the_previous_copy() {
-    let (site, _origin) = site("", "x".repeat(500_000));
-    get(site.at[0], "/first", &[]);
+    let origin = Origin::start(|request| {
+        response(
+            200,
+            "Cache-Control: max-age=600\n",
+            &"x".repeat(if request.target == "/" { 500_000 } else { 1 }),
+        )
+    });
+    let rules = " http-request cache-use c\n http-response cache-store c";
+    let site = Site::running(&format!("{CACHE}listen l\n bind <0>\n{rules}\n server s {}", origin.address));
+    // Older objects stay ahead of the replaced copies in the eviction order.
+    for number in 0..500 {
+        get(site.at[0], &format!("/{number}"), &[]);
+    }
     let before = site.peak_memory();
     for _ in 0..300 {
         get(site.at[0], "/", &[("cache-control", "no-cache")]);

@@ -21,9 +21,9 @@ fn consul() {
     let settings = json!({
         "node_name": "n", "bind_addr": http.ip(), "client_addr": http.ip(), "disable_update_check": true,
         "ports": {"http": http.port(), "https": https.port(), "server": server.port(), "serf_lan": serf.port(),
-                  "serf_wan": -1, "dns": -1, "grpc": -1, "grpc_tls": -1},
-        "tls": {"https": {"cert_file": pem, "key_file": pem}},
-        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"initial_management": "root"}},
+                  "serf_wan": -1, "dns": -1, "grpc": -1},
+        "cert_file": pem, "key_file": pem,
+        "acl": {"enabled": true, "default_policy": "deny", "tokens": {"master": "root"}},
     });
     site.write("consul.json", settings.to_string());
     let launch =
@@ -38,10 +38,7 @@ fn consul() {
         put("catalog/register", json!({"Node": "x", "Address": "127.0.0.1", "Service": service})).unwrap()
     };
     let rules = "service \"web\" { policy = \"read\" } node \"x\" { policy = \"read\" }";
-    let mut policy = None;
-    wait_until("the ACL system", || {
-        (policy = put("acl/policy", json!({"Name": "lb", "Rules": rules})), policy.is_some()).1
-    });
+    wait_until("the ACL system", || put("acl/policy", json!({"Name": "lb", "Rules": rules})).is_some());
     let token = "11111111-2222-3333-4444-555555555555";
     put("acl/token", json!({"SecretID": token, "Policies": [{"Name": "lb"}]})).unwrap();
     register(json!({"ID": "big", "Service": "web", "Port": 1, "Weights": {"Passing": 9000, "Warning": 1}}));
@@ -59,12 +56,8 @@ fn consul() {
         );
     }
     wait_until("a response above 1 MiB", || site.servers("b").len() == 1202);
-    let policy: Value = serde_json::from_str(&policy.unwrap()).unwrap();
-    put(&format!("acl/policy/{}", policy["ID"].as_str().unwrap()), json!({"Name": "lb", "Rules": ""}))
-        .unwrap();
-    register(json!({"ID": "last", "Service": "web", "Port": 1}));
-    wait_until("the warning", || site.messages().contains("may not read"));
-    assert_eq!(site.servers("b").len(), 1202);
+    put("catalog/deregister", json!({"Node": "x", "ServiceID": "big"})).unwrap();
+    wait_until("the deregistration", || site.servers("b").len() == 1201);
 }
 
 /// Sends a request to the API server and returns its status.

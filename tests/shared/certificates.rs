@@ -91,7 +91,7 @@ fn one_node_asks_an_authority_for_all() {
     let lines = |index: usize| {
         format!(
             "acme test\n directory http://{}/dir\n account-key {dir}/account{index}.key\n map virt@acme\ncrt-store\n load crt \
-             {dir}/site.pem acme test domains site.test\nfrontend secure\n bind {}\n bind {} ssl crt {dir}/site.pem\n http-request \
+             {dir}/site{index}.pem alias site acme test domains site.test\nfrontend secure\n bind {}\n bind {} ssl crt @/site\n http-request \
              return status 200 content-type text/plain lf-string \"%[path,field(-1,/)].%[path,field(-1,/),map(virt@acme)]\\n\"\n",
             server.at, http[index], at[index]
         )
@@ -105,6 +105,8 @@ fn one_node_asks_an_authority_for_all() {
     };
     let all = || at.iter().all(|at| issuer(*at).as_deref() == Some("ca"));
     assert!(eventually(LIMIT, all), "{}", ALL.map(|index| trio.told(index)).concat());
+    let is_stored = |index: &usize| folder.path().join(format!("site{index}.pem")).exists();
+    assert!(eventually(LIMIT, || ALL.iter().all(is_stored)), "every node writes the certificate");
     // A busy machine may change its leader meanwhile; but not each has asked for itself.
     assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
 }

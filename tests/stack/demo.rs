@@ -119,9 +119,19 @@ impl Demo {
 
     /// Runs the program once more, with one option for the running demo.
     pub fn tell(&self, option: &str, value: impl AsRef<OsStr>) {
-        let mut command = Command::new(&self.executable);
-        let done = command.arg("--data").arg(self.data.path()).arg(option).arg(value).output().unwrap();
+        let done = self.try_tell(option, value);
         assert!(done.status.success(), "{option}: {}", String::from_utf8_lossy(&done.stderr));
+    }
+
+    /// Like [`Self::tell`], for a request that may fail.
+    pub fn try_tell(&self, option: &str, value: impl AsRef<OsStr>) -> std::process::Output {
+        Command::new(&self.executable)
+            .arg("--data")
+            .arg(self.data.path())
+            .arg(option)
+            .arg(value)
+            .output()
+            .unwrap()
     }
 
     /// Whether all balancers that run find this server of this proxy well.

@@ -89,6 +89,11 @@ fn the_site_moves_on_when_the_balancer_that_holds_it_is_killed() {
     assert_ne!(first, second);
     let told = format!("{second} holds ");
     assert!(eventually(LIMIT, || demo.said().contains(&told)), "{}", demo.said());
+    assert!(eventually(LIMIT, || ask(demo.address("STATS"), "GET /stats", &[], "")
+        .is_ok_and(|page| page.status == 200)));
+    let socket = demo.file(&format!("{second}.sock"));
+    assert_eq!(lb_harness::command(&socket, "set server pages/web1 weight 1", LIMIT).unwrap().trim(), "");
+    assert!(!demo.try_tell("--kill", "nobody").status.success());
     // On the new one nothing fails.
     let load = Load::start(demo.address("SITE"));
     assert!(eventually(LIMIT, || load.served() > 100));

@@ -27,7 +27,10 @@ const KNOWN: [&[u8]; 12] = [
 
 /// The request headers that a stored response may depend on, all lines of each.
 #[derive(Debug, Default)]
-pub(super) struct Selectors(Option<(Vec<Vec<u8>>, Vec<Vec<u8>>)>);
+pub(super) struct Selectors(Option<(Values, Values)>);
+
+/// The values of all lines of one header.
+type Values = Vec<Vec<u8>>;
 
 impl Selectors {
     pub(super) fn of(request: &Headers) -> Self {

@@ -315,19 +315,18 @@ pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Resul
     Ok(())
 }
 
-/// Deletes those of `candidates` that are [`removable`], and returns them.
-pub(crate) fn delete_servers(plan: &Plan, backend: &Backend, candidates: &[Arc<Server>]) -> Vec<Arc<Server>> {
-    let ready: HashSet<usize> =
-        candidates.iter().filter(|server| removable(plan, server).is_ok()).map(|server| server.uid).collect();
-    if ready.is_empty() {
-        return Vec::new();
+/// Deletes discovered servers with one edit of the backend's list.
+pub(crate) fn delete_servers(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
+    if servers.is_empty() {
+        return;
     }
-    let gone = backend
-        .servers
-        .edit(|servers| Ok(servers.extract_if(.., |server| ready.contains(&server.uid)).collect()));
-    let gone: Vec<Arc<Server>> = gone.unwrap_or_default();
-    retire(plan, backend, &gone);
-    gone
+    let uids: HashSet<usize> = servers.iter().map(|server| server.uid).collect();
+    // The edit cannot fail.
+    let _ = backend.servers.edit(|list| {
+        list.retain(|server| !uids.contains(&server.uid));
+        Ok(())
+    });
+    retire(plan, backend, servers);
 }
 
 /// Releases the checks and other references of servers that have left the backend's list.

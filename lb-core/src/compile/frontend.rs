@@ -4,7 +4,6 @@ use super::page::page;
 use super::registry;
 use super::{Context, Options, condition};
 use crate::acl::Selector;
-use crate::exchange::Meter;
 use crate::http::HeaderKey;
 use crate::log::{Builtin, Format, Identity, Logger, Style, resolve};
 use crate::net::Probes;
@@ -59,11 +58,6 @@ pub(super) fn frontend(
             // A pure frontend connects to nothing; its defaults may have the time nevertheless.
             connect: proxy.timeouts.connect.filter(|_| proxy.kind.is_backend()),
             ..proxy.timeouts
-        },
-        max_counter_lag: if proxy.options.others.iter().any(|(name, _)| *name == "option contstats") {
-            0
-        } else {
-            Meter::MAX_LAG
         },
         keeps_idle: proxy.options.others.iter().any(|(name, _)| *name == "option idle-close-on-response"),
         turns_to_h2: !proxy.options.others.iter().any(|(name, _)| *name == "option disable-h2-upgrade"),

@@ -1,14 +1,18 @@
 //! Applies the changes that service discovery reports to the running plan.
 
 use crate::admin::{Change, ServerState, Stage};
-use crate::compile::{Plan, add_discovered, delete_servers};
+use crate::compile::{Plan, add_discovered, delete_servers, removable};
 use crate::discover::{Discovery, Found, Step};
 use crate::process;
 use crate::proxy::Backend;
 use crate::server::Server;
 use haproxy_cfg_parser::Severity;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+
+/// Limit on the idle servers of one update that are logged one by one as they leave.
+const MAX_LOGGED_DEPARTURES: usize = 100;
 
 /// Lists the `discover` lines of a plan.
 pub(super) fn lines(plan: &Plan) -> Vec<Arc<Discovery>> {
@@ -34,6 +38,7 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
         .filter_map(|step| if let Step::Add(found) = step { Some(found) } else { None })
         .collect();
     let mut added = add_discovered(plan, backend, line, &additions).into_iter();
+    delete_idle_in_bulk(plan, backend, &steps);
     let list = backend.servers.load();
     let servers: HashMap<&str, &Arc<Server>> =
         list.iter().map(|server| (server.name.as_str(), server)).collect();
@@ -64,16 +69,33 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
             }
             Step::Delete(name) => match servers.get(name.as_str()).filter(|server| server.discovered) {
                 Some(server) => {
-                    deletions.push(Arc::clone(server));
-                    continue;
+                    let is_removable = removable(plan, server).is_ok();
+                    deletions.extend(is_removable.then(|| Arc::clone(server)));
+                    is_removable
                 }
                 None => true,
             },
         };
         line.note(step, is_done);
     }
-    for server in delete_servers(plan, backend, &deletions) {
-        line.note(Step::Delete(server.name.clone()), true);
+    delete_servers(plan, backend, &deletions);
+}
+
+/// Deletes the idle servers of a mass departure without passing through maintenance, whose log line
+/// counts the whole backend for each of them. [`MAX_LOGGED_DEPARTURES`] still take the usual path.
+fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[Step]) {
+    let leaving =
+        steps.iter().filter_map(|step| if let Step::Leave(name) = step { Some(name) } else { None });
+    let leaving: HashSet<&String> = leaving.skip(MAX_LOGGED_DEPARTURES).collect();
+    let is_idle = |server: &Server| server.served.load(Relaxed) == 0 && server.queued.load(Relaxed) == 0;
+    let list = backend.servers.load();
+    let idle =
+        list.iter().filter(|server| server.discovered && leaving.contains(&server.name) && is_idle(server));
+    let idle: Vec<Arc<Server>> = idle.cloned().collect();
+    if !idle.is_empty() {
+        delete_servers(plan, backend, &idle);
+        let text = format!("backend '{}': discover: deleted {} idle servers.", backend.name, idle.len());
+        process::tell(Severity::Notice, &text);
     }
 }
 

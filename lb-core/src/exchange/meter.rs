@@ -9,18 +9,31 @@ use crate::table::Event;
 pub(crate) struct Meter {
     bytes_in: u64,
     bytes_out: u64,
+    /// Total of both directions up to which [`Self::update`] has nothing to do.
+    threshold: u64,
 }
 
 impl Meter {
     /// Bytes that a transfer may run ahead of the counters without `option contstats`.
-    pub(crate) const MAX_LAG: u64 = 16 * 1024;
+    const MAX_LAG: u64 = 16 * 1024;
 
     /// Updates the counters if they lag too far behind these totals.
     #[inline]
     pub(crate) fn update(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
-        if bytes_in + bytes_out > self.bytes_in + self.bytes_out + exchange.frontend.max_counter_lag {
+        if bytes_in + bytes_out > self.threshold {
+            self.catch_up(exchange, bytes_in, bytes_out);
+        }
+    }
+
+    #[cold]
+    fn catch_up(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
+        let is_continuous =
+            exchange.frontend.options.others.iter().any(|(name, _)| *name == "option contstats");
+        let lag = if is_continuous { 0 } else { Self::MAX_LAG };
+        if bytes_in + bytes_out > self.bytes_in + self.bytes_out + lag {
             self.flush(exchange, bytes_in, bytes_out);
         }
+        self.threshold = self.bytes_in + self.bytes_out + lag;
     }
 
     /// Returns the part of these totals that the counters do not include yet.

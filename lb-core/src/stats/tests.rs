@@ -185,6 +185,7 @@ pub(crate) fn plan() -> Arc<Plan> {
         backend("li", 5, Tcp, "roundrobin", 100, vec![line("z", "127.0.0.1:9", |_| {})]),
     ];
     Arc::new(Plan {
+        http_client: Arc::default(),
         caches: Vec::new(),
         peers: Vec::new(),
         tables: Default::default(),

@@ -22,7 +22,7 @@ const RULES: &[&str] = &[
     "http-request redirect location /elsewhere if { path_beg /public } !{ var(sess.user) -m found }",
     "http-request return status 200 content-type text/plain string local if { path_beg /public/b } { ssl_c_used }",
     "http-request del-header authorization if { path_beg /public }",
-    "http-response set-header x-seen %[var(txn.user)]/%[status]",
+    "http-response set-header x-seen %[var(txn.user),crc32]/%[status]",
     "http-response set-var(sess.status) status",
     "http-response deny if { res.hdr(etag) -m found } { var(txn.user) -m str bob }",
 ];

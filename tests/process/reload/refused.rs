@@ -61,6 +61,9 @@ fn a_failure_at_any_step_changes_nothing() {
     ] {
         assert_eq!(cli(&place, &command).trim(), "", "{command}");
     }
+    // The first check changes the server's state.
+    assert!(lb_harness::eventually(std::time::Duration::from_secs(20), || cli(&place, "show stat")
+        .contains(",L7OK,")));
     let before = state(&place);
     // What would change, if any of these were taken.
     let changed =

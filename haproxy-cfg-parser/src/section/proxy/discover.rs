@@ -182,7 +182,7 @@ mod tests {
             ("discover kubernetes https://a default/web token x", "'token' is no parameter of"),
             ("discover file", "expects the path"),
             ("discover consul http://a", "expects a URL and"),
-            ("discover consul https://a web", "is not like http://127.0.0.1:8500"),
+            ("discover consul ftp://a web", "is not like http://127.0.0.1:8500"),
             ("discover consul http://a/b web", "is not like http://127.0.0.1:8500"),
             ("discover consul http://a we/b", "is no name of a service"),
             ("discover file f max 0", "expects a number from 1"),

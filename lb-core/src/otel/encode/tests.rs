@@ -13,8 +13,14 @@ use std::time::Duration;
 /// An outlet, and a span with one of everything.
 fn batch() -> (Outlet, Span) {
     let names = Arc::new(Names::default());
-    let context =
-        Context { trace: 0xab, span: 0xcd, sampled: true, state: b"a=1".to_vec(), baggage: Vec::new() };
+    let context = Context {
+        trace: 0xab,
+        span: 0xcd,
+        sampled: true,
+        random: false,
+        state: b"a=1".to_vec(),
+        baggage: Vec::new(),
+    };
     let mut span =
         Span::new(names.number("request"), context, 0xef, OtelSide::Request, 1_700_000_000_000_000_000);
     span.ended = span.began + 5;

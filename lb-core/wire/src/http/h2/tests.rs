@@ -171,7 +171,7 @@ fn windows_hold_back_both_sides() {
         client.say(&piece);
     }
     // A stream that is not read leaves room for the others.
-    let room = (1_u32 << 20) - 65_535;
+    let room = LIMITS.streams * LIMITS.window + super::send::WIDER;
     assert_eq!(client.told(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
     assert_eq!(client.read(0), Poll::Ready(Some(vec![0; 64_000])));
     // A reader that keeps up has the window become twice as wide.
