@@ -64,6 +64,15 @@ impl Clock {
     }
 }
 
+/// Returns the earlier of two optional deadlines.
+#[inline]
+fn earlier(one: Option<Instant>, other: Option<Instant>) -> Option<Instant> {
+    match (one, other) {
+        (Some(one), Some(other)) => Some(one.min(other)),
+        _ => one.or(other),
+    }
+}
+
 impl Lane {
     fn new(flow: Flow, read: Option<Duration>, write: Option<Duration>, now: Instant) -> Self {
         Self {
@@ -78,7 +87,7 @@ impl Lane {
         let read = if self.flow.wants_more() { self.read.at() } else { None };
         let write =
             if self.flow.is_pending() && !self.flow.shut && !self.flow.held { self.write.at() } else { None };
-        [read, write].into_iter().flatten().min()
+        earlier(read, write)
     }
 
     /// Ends both halves of it; what waits is dropped.
@@ -186,7 +195,7 @@ impl Relay {
             if self.is_over() || (self.down.flow.held && received.read) {
                 return Poll::Ready(());
             }
-            deadline.set([self.until, self.up.at(), self.down.at()].into_iter().flatten().min());
+            deadline.set(earlier(self.until, earlier(self.up.at(), self.down.at())));
             if !deadline.poll(cx) {
                 return Poll::Pending;
             }
@@ -223,6 +232,10 @@ impl Relay {
 
     /// Tells receivers that their sender has ended, once they have all of its bytes.
     fn pass_ends(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
+        let is_open = |flow: &Flow| !flow.ended && !flow.shut;
+        if is_open(&self.up.flow) && is_open(&self.down.flow) {
+            return;
+        }
         for _ in 0..2 {
             if self.up.flow.ended && !self.up.flow.shut && !self.up.flow.is_pending() {
                 // A side that does not take the end is gone, which the next read tells.
