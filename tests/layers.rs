@@ -39,7 +39,7 @@ const CRATES: &[(&str, &[&str])] = &[
              check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run renewal",
             // The language, whose parts are recursive.
             "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme http_client",
-            "permit privileged sys",
+            "permit privileged sys task",
         ],
     ),
 ];

@@ -5,23 +5,21 @@ mod leisure;
 
 use std::future::Future;
 use std::io;
+use std::pin::Pin;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use tokio::runtime::{Builder, Runtime};
+use tokio::task::JoinSet;
 
 #[cfg(test)]
 use crate::sim::{self, Tasks as Simulated};
-#[cfg(test)]
-use tokio::task::JoinSet;
-
-/// Tasks that end with it.
-#[cfg(not(test))]
-pub(crate) type Tasks = tokio::task::JoinSet<()>;
-
-/// Tasks that end with it.
-#[cfg(test)]
+/// A set of tasks that are aborted when it is dropped.
 #[derive(Default)]
-pub(crate) struct Tasks(JoinSet<()>, Simulated);
+pub(crate) struct Tasks {
+    real: JoinSet<()>,
+    #[cfg(test)]
+    simulated: Simulated,
+}
 
 /// A future took longer than its limit.
 #[derive(Debug)]
@@ -182,27 +180,33 @@ pub(crate) async fn aside<T: Default + Send + 'static>(work: impl FnOnce() -> T 
     tokio::task::spawn_blocking(work).await.unwrap_or_default()
 }
 
-#[cfg(test)]
 impl Tasks {
     pub(crate) fn new() -> Self {
         Self::default()
     }
 
     pub(crate) fn spawn(&mut self, future: impl Future<Output = ()> + Send + 'static) {
+        // tokio compiles its task machinery four times per future type. Boxed futures share one copy.
+        let future: Pin<Box<dyn Future<Output = ()> + Send>> = Box::pin(future);
+        #[cfg(test)]
         if sim::now().is_some() {
-            self.1.spawn(future);
-        } else {
-            self.0.spawn(future);
+            return self.simulated.spawn(future);
         }
+        self.real.spawn(future);
     }
 
-    /// Waits for the end of one. None: there is none.
+    /// Waits until a task ends. Returns `None` if the set is empty.
     pub(crate) async fn join_next(&mut self) -> Option<()> {
-        if sim::now().is_some() { self.1.join_next().await } else { self.0.join_next().await.map(drop) }
+        #[cfg(test)]
+        if sim::now().is_some() {
+            return self.simulated.join_next().await;
+        }
+        self.real.join_next().await.map(drop)
     }
 
     pub(crate) async fn shutdown(&mut self) {
-        self.1 = Simulated::default();
-        self.0.shutdown().await;
+        #[cfg(test)]
+        drop(std::mem::take(&mut self.simulated));
+        self.real.shutdown().await;
     }
 }

@@ -38,6 +38,7 @@ pub mod service;
 pub mod stats;
 mod sys;
 pub mod table;
+mod task;
 pub mod tcp;
 #[cfg(test)]
 mod testing;

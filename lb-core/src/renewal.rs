@@ -35,7 +35,7 @@ impl Task {
             return;
         }
         let logger = of_process(plan);
-        let next = tokio::task::spawn_local(keep(Arc::downgrade(&plan.store), logger, Rc::clone(make)));
+        let next = crate::task::spawn_local(keep(Arc::downgrade(&plan.store), logger, Rc::clone(make)));
         if let Some(before) = self.running.replace(next) {
             before.abort();
         }

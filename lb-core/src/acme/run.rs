@@ -70,7 +70,7 @@ impl Tasks {
             let is_managed = |name: &String| section.certificates.iter().any(|known| known.name == *name);
             lock(&section.progress.schedules).retain(|name, _| is_managed(name));
             let tasks = (0..section.certificates.len()).map(|index| {
-                tokio::task::spawn_local(keep(
+                crate::task::spawn_local(keep(
                     Arc::downgrade(section),
                     index,
                     if generation == 0 { START } else { Duration::ZERO },

@@ -41,7 +41,7 @@ impl Tasks {
         });
         for line in lines {
             if !self.0.iter().any(|(known, _)| Arc::ptr_eq(line, known)) {
-                let task = tokio::task::spawn_local(follow(Arc::clone(line), Rc::clone(make)));
+                let task = crate::task::spawn_local(follow(Arc::clone(line), Rc::clone(make)));
                 self.0.push((Arc::clone(line), task));
             }
         }

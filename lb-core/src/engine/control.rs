@@ -187,7 +187,7 @@ impl Thread {
         drop((checks, peers, authorities, responses, directories));
         for section in &self.plan.load().peers {
             let (section, held) = (Arc::clone(section), self.held.clone());
-            tokio::task::spawn_local(async move {
+            crate::task::spawn_local(async move {
                 peers::hand_on(section).await;
                 drop(held);
             });
@@ -221,7 +221,7 @@ impl Thread {
                 errands: self.errands.clone(),
                 probes: Arc::clone(&self.probes),
             };
-            tokio::task::spawn_local(watcher.watch());
+            crate::task::spawn_local(watcher.watch());
         }
     }
 }
@@ -265,7 +265,7 @@ impl Sections {
         for section in &plan.resolvers {
             section.serve(plan.backends.load().to_vec());
             if let Some(task) = section.task() {
-                tokio::task::spawn_local(task);
+                crate::task::spawn_local(task);
             }
         }
     }

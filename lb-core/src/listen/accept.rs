@@ -64,12 +64,15 @@ impl Acceptors {
                 let listener = Arc::clone(&listener);
                 match Acceptor::new(socket) {
                     Ok(acceptor) if listener.level.is_some() => {
-                        let task =
-                            tokio::spawn(admin_loop(Arc::clone(admin), Arc::clone(&listener), acceptor));
+                        let task = crate::task::spawn(admin_loop(
+                            Arc::clone(admin),
+                            Arc::clone(&listener),
+                            acceptor,
+                        ));
                         self.admin.push((listener, task.abort_handle()));
                     }
                     Ok(acceptor) if listener.peers.is_some() => {
-                        tokio::spawn(peers_loop(listener, acceptor));
+                        crate::task::spawn(peers_loop(listener, acceptor));
                     }
                     Ok(acceptor) => {
                         tokio::spawn(accept_loop(listener, acceptor));

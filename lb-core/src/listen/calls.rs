@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(super) fn start(listener: &Arc<Listener>, calls: &Calls) {
     let Some(threads) = current::plan().map(|plan| plan.threads.max(1)) else { return };
     let mine = (0..calls.connections as usize).filter(|number| number % threads == thread::index() % threads);
-    mine.for_each(|_| drop(tokio::spawn(keep(Arc::clone(listener)))));
+    mine.for_each(|_| drop(crate::task::spawn(keep(Arc::clone(listener)))));
 }
 
 /// Has there be a connection until the line is gone, or the process stops.

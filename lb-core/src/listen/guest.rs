@@ -26,7 +26,7 @@ pub fn receive((socket, level, said): Visitor, admin: &Arc<admin::Context>) {
             // A client of the master socket has the whole process.
             let by = By { socket: "master CLI".to_owned(), peer: peer(&io, None) };
             let guest = Guest { level, shares: true, by };
-            tokio::spawn(session(io, None, 0, (guest, false), admin, said));
+            crate::task::spawn(session(io, None, 0, (guest, false), admin, said));
         }
         Err(error) => tracing::error!(%error, "cannot serve a session"),
     }
@@ -97,7 +97,7 @@ pub(super) async fn admin_loop(
                 let guest = Guest { level, shares: listener.shares, by };
                 let context = Arc::clone(&context);
                 let rights = (guest, listener.exposes);
-                tokio::spawn(session(io, source, listener.id, rights, context, Vec::new()));
+                crate::task::spawn(session(io, source, listener.id, rights, context, Vec::new()));
             }
             Err(error) => refused(&listener, &error).await,
         }

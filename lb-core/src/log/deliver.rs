@@ -116,7 +116,7 @@ impl Outlets {
         });
         for outlet in &plan.outlets {
             if !self.0.iter().any(|(known, _)| is(known, outlet)) {
-                let task = tokio::task::spawn_local(Arc::clone(outlet).run());
+                let task = crate::task::spawn_local(Arc::clone(outlet).run());
                 self.0.push((Arc::clone(outlet), task));
             }
         }

@@ -13,7 +13,7 @@ const ANSWER: usize = 4096;
 pub(crate) fn drive(mailbox: &Mailbox) {
     let routes = std::mem::take(&mut *mailbox.routes.lock().unwrap_or_else(PoisonError::into_inner));
     for mut route in routes {
-        tokio::task::spawn_local(async move {
+        crate::task::spawn_local(async move {
             while let Some(mail) = route.mails.recv().await {
                 if let Err(reason) = deliver(&route, &mail).await {
                     tracing::warn!(address = ?route.address, reason, "a mail was not delivered");

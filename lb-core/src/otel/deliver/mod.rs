@@ -56,7 +56,7 @@ impl Tasks {
         for filter in filters(plan) {
             if let Some((outlet, end)) = filter.outlet() {
                 let task = Task::new(outlet, end, self.ends.subscribe());
-                self.running.push(tokio::task::spawn_local(task.run()));
+                self.running.push(crate::task::spawn_local(task.run()));
             }
         }
     }

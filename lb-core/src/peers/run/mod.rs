@@ -280,7 +280,7 @@ async fn serve(section: Arc<Section>) {
     let mut gathered = Instant::now();
     for (index, peer) in section.peers.iter().enumerate() {
         if peer.name != section.local && peer.address.is_some() {
-            tasks.spawn_local(Rc::clone(&hub).keep(index));
+            tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).keep(index)));
         }
     }
     loop {
@@ -288,7 +288,7 @@ async fn serve(section: Arc<Section>) {
             Some(socket) = incoming.recv() => {
                 // Past the limit the socket is closed at once.
                 if tasks.len() < 2 * section.peers.len() + GREETINGS {
-                    tasks.spawn_local(Rc::clone(&hub).welcome(socket));
+                    tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).welcome(socket)));
                 }
             }
             Ok(()) = bell.changed() => {
@@ -350,7 +350,7 @@ impl Sections {
         });
         for section in &plan.peers {
             if !self.0.iter().any(|(known, _)| Arc::ptr_eq(known, section)) {
-                let task = tokio::task::spawn_local(serve(Arc::clone(section)));
+                let task = crate::task::spawn_local(serve(Arc::clone(section)));
                 self.0.push((Arc::clone(section), task));
             }
         }
