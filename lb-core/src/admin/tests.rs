@@ -568,3 +568,13 @@ async fn frontends_close_and_open() {
         assert_eq!(answer.trim_end(), expected, "{line}");
     }
 }
+
+/// The resolver's task does not run here, so the new name must not depend on it.
+#[tokio::test]
+async fn a_new_fqdn_is_visible_to_the_next_command() {
+    let config = "resolvers r\n nameserver n 127.0.0.1:53\nbackend b\n server s 127.0.0.1:80 resolvers r\n";
+    let context = on(Arc::new(crate::testing::plan(config, None).unwrap()));
+    let state =
+        ask_as(&context, Level::Admin, "set server b/s fqdn new.example;show servers state b\n").await;
+    assert!(state.contains(" new.example 80 "), "{state}");
+}

@@ -131,7 +131,16 @@ impl Resolvers {
 
     /// Has a server follow another name (`set server fqdn`); false when too many requests wait.
     pub fn follow(&self, backend: String, server: String, name: String) -> bool {
-        self.requests.try_send(Request::Follow { backend, server, name }).is_ok()
+        self.requests.try_send(Request::Follow { backend, server, name, is_renamed: false }).is_ok()
+    }
+
+    /// Like [`Self::follow`], but renames the server before returning, so that the next command sees the new name.
+    pub(crate) fn rename(&self, backend: String, server: &Arc<crate::server::Server>, name: &str) -> bool {
+        let Ok(permit) = self.requests.try_reserve() else { return false };
+        let name = message::canonical(name);
+        follow::rename(server, Some(&name));
+        permit.send(Request::Follow { backend, server: server.name.clone(), name, is_renamed: true });
+        true
     }
 }
 
@@ -140,7 +149,7 @@ impl Resolvers {
 pub(crate) enum Request {
     LookUp { name: String, lookup: Lookup, tell: oneshot::Sender<IpAddr> },
     Addresses { name: String, lookup: Lookup, reply: oneshot::Sender<Vec<IpAddr>> },
-    Follow { backend: String, server: String, name: String },
+    Follow { backend: String, server: String, name: String, is_renamed: bool },
 }
 
 /// A name server and its numbers.

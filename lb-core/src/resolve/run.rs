@@ -289,7 +289,7 @@ impl Task {
                     self.schedule(key);
                 }
             }
-            Request::Follow { backend, server, name } => {
+            Request::Follow { backend, server, name, is_renamed } => {
                 let backend = self.backends.iter().find(|known| known.name == backend).cloned();
                 let Some(backend) = backend else { return };
                 let Some(server) = backend.servers.find(&server) else { return };
@@ -297,7 +297,9 @@ impl Task {
                     name.followers.retain(|follower| name.wanted == Wanted::Service || !follower.is(&server));
                 }
                 let name = message::canonical(&name);
-                follow::rename(&server, Some(&name));
+                if !is_renamed {
+                    follow::rename(&server, Some(&name));
+                }
                 let follower = Follower::new(&backend, &server);
                 self.follow(name, family(&follower), follower, now);
             }
@@ -493,7 +495,12 @@ impl Task {
                 Ok(socket) => {
                     let socket = Arc::new(socket);
                     let size = usize::from(self.config.payload).max(512) + 1;
-                    self.listeners.spawn(listen(Arc::clone(&socket), index, size, self.tell.clone()));
+                    self.listeners.spawn(crate::task::boxed(listen(
+                        Arc::clone(&socket),
+                        index,
+                        size,
+                        self.tell.clone(),
+                    )));
                     *slot = Some(socket);
                 }
                 Err(error) => tracing::error!(nameserver = server.name, %error, "cannot ask a name server"),

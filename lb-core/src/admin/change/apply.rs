@@ -103,8 +103,7 @@ impl Change {
                 let section = found.config.resolve.resolvers.as_ref();
                 let section = section
                     .and_then(|section| plan.resolvers.iter().find(|known| known.config.name == *section));
-                let asked = section
-                    .is_some_and(|section| section.follow(backend.clone(), server.clone(), name.clone()));
+                let asked = section.is_some_and(|section| section.rename(backend.clone(), &found, name));
                 if !asked {
                     return Err(
                         "set server <b>/<s> fqdn failed because no resolution is configured.".to_owned()
