@@ -7,13 +7,13 @@ default:
 # Format, lints and tests, changing nothing.
 verify:
     cargo fmt --all --check
-    cargo clippy --release --workspace --all-targets -- -D warnings
-    cargo test --release --workspace
+    cargo clippy --workspace --all-targets -- -D warnings
+    tests/run
 
 # Format, and apply the lints' own corrections.
 fix:
     cargo fmt --all
-    cargo clippy --release --workspace --all-targets --fix --allow-dirty --allow-staged
+    cargo clippy --workspace --all-targets --fix --allow-dirty --allow-staged
 
 # CPU per request and memory beside haproxy and nginx (tests/performance/README.md).
 performance *ARGUMENTS:
@@ -29,7 +29,7 @@ oracle:
 
 # COUNT random HTTP/1 exchanges and COUNT conversations on random configurations, compared with HAProxy 3.2.
 conversations COUNT="50000" SEED=`date +%s`:
-    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} cargo test --release --workspace --test conversations -- --nocapture
+    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_CONVERSATIONS={{COUNT}} {{optimised}} --test suites -- --nocapture conversations::
 
 # Service discovery against real servers. Without consul, etcd and kube-apiserver on the PATH, micromamba installs them from conda-forge.
 registries:
@@ -37,19 +37,19 @@ registries:
     set -euo pipefail
     export PATH="$PATH:$PWD/target/registries/bin"
     hash consul etcd kube-apiserver 2>/dev/null || micromamba create -y -p "$PWD/target/registries" -c conda-forge consul etcd kubernetes-server
-    LB_DEMAND_TOOLS=1 cargo test --release --workspace --test features -- --ignored --test-threads 1 registries::
+    LB_DEMAND_TOOLS=1 tests/run --ignored --jobs 1 features::registries::
 
 # COUNT operations on stick tables made up from a number, by default another each time, with HAProxy 3.2 and lb.
 tables COUNT="100000" SEED=`date +%s`:
-    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} cargo test --release --workspace --test tables -- --nocapture
+    LB_DEMAND_TOOLS=1 LB_SEED={{SEED}} LB_OPERATIONS={{COUNT}} {{suites}} --exact tables::tables_hold_what_haproxys_hold
 
 # HAProxy's own regression tests on lb (tests/regression/README.md).
 regression *ARGUMENTS:
-    cargo test --release --workspace --test regression -- --run {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 cargo test --workspace --test regression -- --run {{ARGUMENTS}}
 
 # Our own .vtc files on HAProxy 3.2 and lb (tests/vtc/README.md).
 vtc *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 cargo test --release --workspace --test vtc -- {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 cargo test --workspace --test vtc -- {{ARGUMENTS}}
 
 # CPU time and memory of `-c` on a file of 10,000 rules and 50,000 servers, beside haproxy.
 load *ARGUMENTS:
@@ -69,82 +69,86 @@ mutation CORPUS *ARGUMENTS:
 
 # The examples' tiers ended under load, each in turn, twice, behind haproxy and lb (minutes).
 stack *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 cargo test --release --workspace --test stack -- --include-ignored --nocapture --test-threads 1 {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 {{measured}} --test stack {{ARGUMENTS}}
 
 # A thousand names over three name servers that lose, delay, cut, forge and reorder.
 names:
-    cargo test --release --workspace --test names -- --include-ignored --nocapture --test-threads 1
+    {{measured}} --test names
 
 # Servers that are killed under load, and 5,000 that are checked, on haproxy and lb (a minute).
 health *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 cargo test --release --workspace --test health -- --include-ignored --nocapture --test-threads 1 {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 {{measured}} --test health {{ARGUMENTS}}
 
 # Outages of virtual addresses in network namespaces, ROUNDS of each fault, and keepalived's BESIDE them (root; 75 s for each round
 # of lb's, and 3 minutes for each of keepalived's). LB_VIP_FAULTS="crash,SIGTERM" runs these alone.
 bench-vip ROUNDS="20" BESIDE="5":
-    LB_VIP_BESIDE={{BESIDE}} LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} outages::outages
+    LB_VIP_BESIDE={{BESIDE}} LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::outages::outages
 
 # No move by nodes that have twice too much to do on all cores, with a reload every 10 s (root, wrk).
 starve SECONDS="600":
-    LB_VIP_SECONDS={{SECONDS}} {{campaign}} starve::
+    LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::starve::
 
 # 2,000 requests a second through the address, whose holder is killed ROUNDS times (root).
 under-load ROUNDS="5":
-    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} load::
+    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::load::
 
 # 2,000 requests a second to servers, of which the nodes lose sight, and which are killed, ROUNDS times, beside haproxy (root).
 farm ROUNDS="5":
-    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} farm::
+    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::farm::
 
 # Faults of all kinds under traffic, for SECONDS on three nodes and as long on five (root).
 soak SECONDS="900":
-    LB_VIP_SECONDS={{SECONDS}} {{campaign}} soak::
+    LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::soak::
 
 # A link of the preferred node that comes and goes each second (root).
 flap SECONDS="300":
-    LB_VIP_SECONDS={{SECONDS}} {{campaign}} flap::
+    LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::flap::
 
 # ROUNDS planned moves under 1,000 connections that exchange all the time (root).
 moves ROUNDS="20":
-    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} moves::
+    LB_VIP_ROUNDS={{ROUNDS}} {{campaign}} vip::moves::
 
 # Three nodes of version 0.1, which is built first, replaced by this one node by node under load (root, cmake, minutes).
 versions:
-    {{campaign}} versions::
+    {{campaign}} vip::versions::
 
 # 5,000 handshakes of strangers a second on the port of the nodes (root).
 stranger SECONDS="30":
-    LB_VIP_SECONDS={{SECONDS}} {{campaign}} stranger::
+    LB_VIP_SECONDS={{SECONDS}} {{campaign}} vip::stranger::
 
-campaign := "LB_DEMAND_TOOLS=1 cargo test --release --workspace --test vip -- --ignored --nocapture --test-threads 1"
+# Campaigns and measurements run optimised builds, with their output visible.
+optimised := "cargo test --release --workspace"
+suites := optimised + " --test suites -- --nocapture --test-threads 1"
+measured := "tests/run --release --include-ignored --nocapture --jobs 1"
+campaign := "LB_DEMAND_TOOLS=1 " + suites + " --ignored"
 
 # A cluster simulated COUNT times, by the numbers from FIRST on; prints what situations they came to (ARCHITECTURE.md).
 sim COUNT="10000" FIRST="0":
-    LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} cargo test --release --workspace --lib -- sim::tests::nothing --nocapture
+    LB_SIM_COUNT={{COUNT}} LB_SIM_SEED={{FIRST}} tests/run --release -p lb-cluster --lib --include-ignored --nocapture sim::tests::nothing
 
 # A hundred reloads, and handovers, under 5,000 requests per second: failures, p99, memory, sockets (minutes, a quiet machine).
 reloads *ARGUMENTS:
-    LB_DEMAND_TOOLS=1 cargo test --release --workspace --test reloads -- --include-ignored --nocapture --test-threads 1 {{ARGUMENTS}}
+    LB_DEMAND_TOOLS=1 {{measured}} --test reloads {{ARGUMENTS}}
 
 # What a node of a cluster costs while nothing happens: time, wakes, memory (a minute after the build, on a machine with nothing else to do).
 rest:
     cargo build --profile shipped --locked --bin lb
-    LB_PROGRAM="$PWD/target/shipped/lb" cargo test --release --workspace --test cluster -- --ignored --nocapture rest::
+    LB_PROGRAM="$PWD/target/shipped/lb" {{campaign}} cluster::rest::
 
 # How long a command takes in a cluster of three, on an otherwise idle machine.
 latency:
-    cargo test --release --workspace --test shared -- --ignored --nocapture --test-threads 1 latency
+    {{campaign}} shared::latency::
 
 # A limit of so many requests a second on three nodes, under as many as they take.
 limits LIMIT="1000":
-    LB_LIMIT={{LIMIT}} cargo test --release --workspace --test shared -- --ignored --nocapture --test-threads 1 a_rate_holds
+    LB_LIMIT={{LIMIT}} {{campaign}} shared::tables::a_rate_holds
 
 # lb with AWS-LC in the place of OpenSSL (target/aws-lc/release/lb), and the suites of TLS on it. The two tests that are left out
 # look for a line that OpenSSL prints of a response, and for the number that it gives an error.
 aws-lc *ARGUMENTS:
     cargo build --release --features aws-lc --bin lb --target-dir target/aws-lc
     cargo test --release -p lb-core --features aws-lc --lib --target-dir target/aws-lc -- --skip answers_about_certificates_are_haproxys
-    LB_PROGRAM="$PWD/target/aws-lc/release/lb" cargo test --release --test tls -- --skip clear_text_on_a_port_of_tls {{ARGUMENTS}}
+    LB_PROGRAM="$PWD/target/aws-lc/release/lb" tests/run --test tls --skip clear_text_on_a_port_of_tls {{ARGUMENTS}}
 
 # Everything, as the gate does; installs Debian packages when they are missing.
 ci:

@@ -23,6 +23,11 @@ missing_packages() {
     cargo_is_new_enough || command -v rustup >/dev/null || command -v curl >/dev/null || echo curl ca-certificates
 }
 
+# Prints the directory that Cargo builds into.
+target_directory() {
+    cargo metadata --format-version 1 --no-deps | sed -n 's/.*"target_directory":"\([^"]*\)".*/\1/p'
+}
+
 prepare_toolchain() {
     local packages
     [ ! -d "${CARGO_HOME:-$HOME/.cargo}/bin" ] || PATH="${CARGO_HOME:-$HOME/.cargo}/bin:$PATH"

@@ -1,8 +1,7 @@
 //! The compatibility table of the documentation is printed from the program's own tables: what the parser knows,
 //! joined with what the engine acts on.
 //!
-//! After a change of either: `LB_UPDATE_DOCS=1 cargo test --release --test compatibility`.
-#![allow(clippy::unwrap_used)]
+//! After a change of either: `LB_UPDATE_DOCS=1 ./tests/run --test compatibility`.
 
 use haproxy_cfg_parser::model::Class;
 use haproxy_cfg_parser::tables::{self, Row};
@@ -132,7 +131,7 @@ fn settle(path: &str, expected: &str) {
     }
     assert!(
         fs::read_to_string(&file).unwrap_or_default() == expected,
-        "{path} is out of date: LB_UPDATE_DOCS=1 cargo test --release --test compatibility"
+        "{path} is out of date: LB_UPDATE_DOCS=1 ./tests/run --test compatibility"
     );
 }
 

@@ -1,6 +1,5 @@
 //! Servers that come and go by themselves (`discover`): from a file, and from Consul, Docker and Kubernetes that speak
 //! their real interfaces.
-#![allow(clippy::unwrap_used)]
 
 use lb_harness::{Answering, Launch, Proxy, ask, command, eventually, loopback};
 use nix::sys::signal::Signal;
@@ -29,7 +28,7 @@ struct Site {
 impl Site {
     fn start(line: &str) -> Self {
         let front = loopback::free_port().unwrap();
-        let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&Self::config(front, line));
+        let launch = Launch::new(crate::lb()).config(&Self::config(front, line));
         Self { proxy: launch.listening_on(front).start().unwrap(), front }
     }
 
@@ -377,11 +376,7 @@ impl Kubernetes {
 fn servers_of_kubernetes_are_its_ready_endpoints() {
     let folder = tempfile::tempdir().unwrap();
     let host = loopback::own_address().to_string();
-    let made = Command::new(env!("CARGO_BIN_EXE_lb"))
-        .args(["cluster", "keygen"])
-        .arg(folder.path())
-        .arg(&host)
-        .output();
+    let made = Command::new(crate::lb()).args(["cluster", "keygen"]).arg(folder.path()).arg(&host).output();
     assert!(made.unwrap().status.success());
     let token = folder.path().join("token");
     fs::write(&token, "abc\n").unwrap();
@@ -429,7 +424,7 @@ fn what_could_never_be_added_is_refused_at_load() {
         ("balance source\n discover file f", "Backend must use a dynamic load balancing"),
     ] {
         let front = loopback::free_port().unwrap();
-        let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&Site::config(front, line));
+        let launch = Launch::new(crate::lb()).config(&Site::config(front, line));
         let (status, said) = launch.refused().unwrap();
         assert!(!status.success() && said.contains(why), "{line}: {said}");
     }

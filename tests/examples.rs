@@ -1,5 +1,4 @@
 //! The files in `examples/` are good, for lb and for HAProxy 3.2, and so are those of the package.
-#![allow(clippy::unwrap_used)]
 
 use lb_harness::debian;
 use std::path::Path;
@@ -7,8 +6,7 @@ use std::process::Command;
 
 #[test]
 fn every_example_is_good_without_a_warning() {
-    let programs: Vec<_> =
-        debian::HAPROXY.find().into_iter().chain([env!("CARGO_BIN_EXE_lb").into()]).collect();
+    let programs: Vec<_> = debian::HAPROXY.require().into_iter().chain([crate::lb().into()]).collect();
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
     let files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let files: Vec<_> = files.filter(|path| path.extension().is_some_and(|end| end == "cfg")).collect();
@@ -70,7 +68,7 @@ fn the_unit_checks_a_file_before_it_reloads() {
     for (file, success) in [(root.join("examples/haproxy.cfg"), true), (wrong, false)] {
         let words = reloads[0].replace("$CONFIG", file.to_str().unwrap());
         let words = words.replace("$EXTRAOPTS", "-S /run/lb-master.sock");
-        let done = Command::new(env!("CARGO_BIN_EXE_lb")).args(words.split(' ')).output().unwrap();
+        let done = Command::new(crate::lb()).args(words.split(' ')).output().unwrap();
         let said = String::from_utf8_lossy(&done.stderr);
         assert_eq!(done.status.success(), success, "{words}: {said}");
         assert_eq!(said.contains("unknown keyword 'nonsense'"), !success, "{words}: {said}");

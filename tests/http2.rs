@@ -96,7 +96,7 @@ fn through(
         "global\n nbthread 1\n{global}defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n\
          listen l\n bind {front}\n http-reuse always\n retry-on none\n server s {at} proto h2\n"
     );
-    let proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     let clients: Vec<_> =
         (0..requests).map(|_| thread::spawn(move || ask(front).map_err(|error| error.to_string()))).collect();
     let answers = clients.into_iter().map(|client| client.join().map_err(|_| "a client has panicked")?);

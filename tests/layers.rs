@@ -1,5 +1,4 @@
 //! Modules have an order in which none names a higher one: a crate can be read from the ground up.
-#![allow(clippy::unwrap_used)]
 
 use lb_harness::layers::breaches;
 use std::path::Path;

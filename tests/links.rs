@@ -1,5 +1,4 @@
 //! Links between pages of the documentation lead to a file that is there, and to a heading that it has.
-#![allow(clippy::unwrap_used)]
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,8 +1,8 @@
 //! The manual's pages and the shells' completions that packages hold are what the program prints of its own tables.
 //!
-//! After a change of these: `LB_UPDATE_DOCS=1 cargo test --release --test manual`.
-#![allow(clippy::unwrap_used)]
+//! After a change of these: `LB_UPDATE_DOCS=1 ./tests/run --test manual`.
 
+use lb_harness::debian::Tool;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -17,7 +17,7 @@ const KEPT: &[(&str, &str)] = &[
 ];
 
 fn printed(name: &str) -> String {
-    let done = Command::new(env!("CARGO_BIN_EXE_lb")).args(["--print", name]).output().unwrap();
+    let done = Command::new(crate::lb()).args(["--print", name]).output().unwrap();
     assert!(done.status.success(), "{name}: {}", String::from_utf8_lossy(&done.stderr));
     String::from_utf8(done.stdout).unwrap()
 }
@@ -34,7 +34,7 @@ fn packages_hold_what_the_program_prints() {
         }
         assert!(
             fs::read_to_string(&file).unwrap_or_default() == expected,
-            "{folder}/{name} is out of date: LB_UPDATE_DOCS=1 cargo test --release --test manual"
+            "{folder}/{name} is out of date: LB_UPDATE_DOCS=1 ./tests/run --test manual"
         );
     }
 }
@@ -43,10 +43,8 @@ fn packages_hold_what_the_program_prints() {
 fn shells_read_their_completions() {
     for (shell, name) in [("bash", "lb.bash"), ("zsh", "_lb"), ("fish", "lb.fish")] {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("packaging/completions").join(name);
-        let read = Command::new(shell).arg("-n").arg(&file).stderr(Stdio::piped()).output();
-        match read {
-            Ok(read) => assert!(read.status.success(), "{name}: {}", String::from_utf8_lossy(&read.stderr)),
-            Err(_) => println!("skipped: {shell} is not installed"),
-        }
+        let Some(shell) = (Tool { program: shell, package: shell }).require() else { continue };
+        let read = Command::new(shell).arg("-n").arg(&file).stderr(Stdio::piped()).output().unwrap();
+        assert!(read.status.success(), "{name}: {}", String::from_utf8_lossy(&read.stderr));
     }
 }

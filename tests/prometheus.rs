@@ -1,5 +1,4 @@
 //! The Prometheus exporter from outside: numbers that move, checked by promtool, and scraped by a real Prometheus.
-#![allow(clippy::unwrap_used)]
 
 use lb_harness::{Launch, Proxy, Script, Server, debian, eventually, loopback};
 use std::collections::BTreeMap;
@@ -85,7 +84,7 @@ impl Stand {
 
 #[test]
 fn numbers_move_under_traffic() {
-    let stand = Stand::start(Path::new(env!("CARGO_BIN_EXE_lb")));
+    let stand = Stand::start(Path::new(crate::lb()));
     let before = stand.scrape();
     stand.traffic();
     let after = stand.scrape();
@@ -115,15 +114,8 @@ fn numbers_move_under_traffic() {
 
 #[test]
 fn promtool_finds_no_error() {
-    let promtool = match debian::find_all([debian::PROMTOOL]) {
-        Ok([promtool]) => promtool,
-        Err(missing) => {
-            assert!(!debian::demanded(), "{missing}");
-            println!("{missing}");
-            return;
-        }
-    };
-    let stand = Stand::start(Path::new(env!("CARGO_BIN_EXE_lb")));
+    let Some(promtool) = debian::PROMTOOL.require() else { return };
+    let stand = Stand::start(Path::new(crate::lb()));
     stand.traffic();
     let text = get(stand.front, "/metrics");
     let mut check = Command::new(promtool)
@@ -159,15 +151,8 @@ impl Drop for Killed {
 
 #[test]
 fn a_real_prometheus_scrapes_it() {
-    let program = match debian::find_all([debian::PROMETHEUS]) {
-        Ok([program]) => program,
-        Err(missing) => {
-            assert!(!debian::demanded(), "{missing}");
-            println!("{missing}");
-            return;
-        }
-    };
-    let stand = Stand::start(Path::new(env!("CARGO_BIN_EXE_lb")));
+    let Some(program) = debian::PROMETHEUS.require() else { return };
+    let stand = Stand::start(Path::new(crate::lb()));
     stand.traffic();
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("prometheus.yml");

@@ -73,7 +73,7 @@ fn hold(edge_is: &Path, device_is: &Path) -> Done {
 }
 
 fn lb() -> PathBuf {
-    env!("CARGO_BIN_EXE_lb").into()
+    crate::lb().into()
 }
 
 #[test]
@@ -83,15 +83,7 @@ fn lb_reaches_lb() -> Done {
 
 #[test]
 fn lb_and_haproxy_reach_each_other() -> Done {
-    match debian::find_all([debian::HAPROXY]) {
-        Ok([haproxy]) => {
-            hold(&haproxy, &lb())?;
-            hold(&lb(), &haproxy)
-        }
-        Err(missing) if debian::demanded() => Err(missing.into()),
-        Err(missing) => {
-            println!("skipped, {missing}");
-            Ok(())
-        }
-    }
+    let Some(haproxy) = debian::HAPROXY.require() else { return Ok(()) };
+    hold(&haproxy, &lb())?;
+    hold(&lb(), &haproxy)
 }

@@ -1,5 +1,4 @@
 //! `filter opentelemetry`: spans of requests reach a collector over OTLP, and a collector that is not there is nobody's loss.
-#![allow(clippy::unwrap_used)]
 
 use lb_harness::{Launch, Proxy, Script, Server, ask, eventually, loopback};
 use nix::sys::signal::Signal;
@@ -54,7 +53,7 @@ impl Site {
         write(files.path(), collector, delay, scopes);
         let server = Server::start(Script::answer(OK)).unwrap();
         let config = config(files.path(), front, server.addr());
-        let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config);
+        let launch = Launch::new(crate::lb()).config(&config);
         Self { proxy: launch.listening_on(front).start().unwrap(), front, server, files }
     }
 
@@ -65,8 +64,9 @@ impl Site {
 
 fn config(files: &Path, front: SocketAddr, server: SocketAddr) -> String {
     format!(
-        "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n\
-         frontend web\n bind {front}\n filter opentelemetry id edge config {}/otel.cfg\n \
+        "global\n stats socket {0}/cli\n\
+         defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n\
+         frontend web\n bind {front}\n filter opentelemetry id edge config {0}/otel.cfg\n \
          http-request deny if {{ path /no }}\n default_backend app\n\
          backend app\n server s {server}\n",
         files.display()
@@ -208,7 +208,8 @@ fn a_reload_reads_the_files_again_and_a_stop_sends_what_waits() {
     let mut site = Site::start(collector.addr(), 3_600_000, SCOPES);
     assert_eq!(site.ask("/", &[]), 200);
     // A request ends a moment after its answer has gone out, and SIGTERM waits for none that runs.
-    std::thread::sleep(Duration::from_millis(100));
+    let sessions = || lb_harness::command(&site.files.path().join("cli"), "show sess", LIMIT).unwrap();
+    assert!(eventually(LIMIT, || !sessions().contains("fe=web")));
     site.proxy.signal(Signal::SIGTERM).unwrap();
     assert!(site.proxy.wait(LIMIT).is_some());
     named(&collector, 5, "request");
@@ -239,7 +240,7 @@ fn tcp_sessions_and_backends_are_traced_too() {
          backend app\n mode http\n {filter}\n server s {}\n",
         server.addr()
     );
-    let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config);
+    let launch = Launch::new(crate::lb()).config(&config);
     let _proxy = launch.listening_on(front).listening_on(inner).start().unwrap();
     assert_eq!(ask(front, "GET /", &[], "").unwrap().status, 200);
     let texts = |name: &str, key: &str| {
@@ -260,7 +261,7 @@ fn wrong_files_are_refused_with_their_lines() {
     let check = || {
         let file = folder.path().join("haproxy.cfg");
         fs::write(&file, config(folder.path(), at, at)).unwrap();
-        let checked = Command::new(env!("CARGO_BIN_EXE_lb")).arg("-c").arg("-f").arg(file).output().unwrap();
+        let checked = Command::new(crate::lb()).arg("-c").arg("-f").arg(file).output().unwrap();
         (checked.status.code(), String::from_utf8_lossy(&checked.stderr).into_owned())
     };
     let (code, text) = check();

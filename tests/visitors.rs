@@ -19,7 +19,7 @@ fn lb(lines: &str, server: &Server, options: &str) -> Result<(Proxy, SocketAddr)
     let front = loopback::free_port()?;
     let at = server.addr();
     let config = format!("{DEFAULTS}listen l\n bind {front}\n {lines}\n server s {at} {options}\n");
-    let proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     Ok((proxy, front))
 }
 
@@ -142,7 +142,7 @@ fn a_server_hears_that_its_client_has_left() -> Done {
 fn logged(lines: &str, request: &str) -> Result<(String, String), Box<dyn Error>> {
     let front = loopback::free_port()?;
     let config = format!("{DEFAULTS}frontend f\n bind {front}\n {lines}\n");
-    let proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     let client = Client::connect(front)?;
     client.send(request.replace('\n', "\r\n").as_bytes())?;
     let answer = String::from_utf8_lossy(&client.wait_end(PATIENCE).bytes).into_owned();
@@ -206,7 +206,7 @@ fn files_start_as_packages_start_them() -> Done {
          defaults\n mode http\n load-server-state-from-file global\n timeout client 1s\n timeout connect 1s\n timeout server 1s\n\
          frontend f\n bind {front}\n"
     );
-    let start = |config: &str| Launch::new(env!("CARGO_BIN_EXE_lb")).config(config);
+    let start = |config: &str| Launch::new(crate::lb()).config(config);
     start(&lines).arg("-dW").arg("-m").arg("64").listening_on(front).start()?;
     let (_, said) = start(&format!("{lines}# cut")).refused()?;
     assert!(
@@ -223,7 +223,7 @@ fn a_log_that_leads_nowhere_is_told_once() -> Done {
         "global\n log /nowhere/log local0\ndefaults\n mode http\n log global\n timeout client 5s\n\
          frontend f\n bind {front}\n http-request return status 204\n"
     );
-    let proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     let client = Client::connect(front)?;
     for _ in 0..3 {
         ask(&client, "GET / HTTP/1.1\nHost: a\n\n", b"\r\n\r\n")?;
@@ -243,7 +243,7 @@ fn a_client_that_says_nothing_hears_the_greeting() -> Done {
         "defaults\n mode tcp\n timeout connect 5s\n timeout client 5s\n timeout server 5s\nlisten l\n bind {front}\n server s {}\n",
         server.addr()
     );
-    let _proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let _proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     for _ in 0..20 {
         let client = Client::connect(front)?;
         client.half_close()?;
@@ -265,7 +265,7 @@ fn a_plain_forwardfor_asks_for_the_header_in_any_case() -> Done {
         let config = format!(
             "{DEFAULTS}frontend f\n bind {front}\n {front_says}\n default_backend b\nbackend b\n {back_says}\n server s {at}\n"
         );
-        let _proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+        let _proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
         ask(&Client::connect(front)?, "GET / HTTP/1.1\nHost: a\nX-Forwarded-For: 192.0.2.1\n\n", b"ok")?;
         let seen = brought(&server).concat().to_lowercase().matches("x-forwarded-for: ").count();
         assert_eq!(seen, headers, "{front_says}, {back_says}");
@@ -280,7 +280,7 @@ fn what_a_frontend_sets_for_servers_ends_with_its_own_backend() -> Done {
         "{DEFAULTS} log-format %rc\nlisten l\n bind {front}\n http-request set-retries 1\n use_backend other if {{ path /other }}\n \
          server s unix@/nowhere/s\nbackend other\n retries 3\n server s unix@/nowhere/s\n"
     );
-    let proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     for (path, lines) in [("own", "1\n"), ("other", "1\n3\n")] {
         ask(&Client::connect(front)?, &format!("GET /{path} HTTP/1.1\nHost: a\n\n"), b"</html>\n")?;
         // Lines are written behind answers, by whichever thread.
@@ -295,7 +295,7 @@ fn a_reserve_for_rewriting_leaves_room_for_heads() -> Done {
     let config = format!(
         "global\n tune.bufsize 1024\n tune.maxrewrite 16384\n{DEFAULTS}frontend f\n bind {front}\n http-request return status 200\n"
     );
-    let _proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let _proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     let answer = ask(&Client::connect(front)?, "GET / HTTP/1.1\nHost: a\n\n", b"\r\n\r\n")?;
     assert!(answer.starts_with("HTTP/1.1 200 "), "{answer}");
     Ok(())
@@ -307,7 +307,7 @@ fn a_body_that_comes_behind_its_answer_is_passed_over() -> Done {
     let config = format!(
         "{DEFAULTS}frontend f\n bind {front}\n http-request deny if {{ method POST }}\n http-request return status 204\n"
     );
-    let _proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let _proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     let client = Client::connect(front)?;
     let refused = ask(&client, "POST / HTTP/1.1\nHost: a\nContent-Length: 5\n\n", b"</html>\n")?;
     assert!(refused.starts_with("HTTP/1.1 403 ") && !refused.contains("connection: close"), "{refused}");

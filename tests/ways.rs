@@ -1,8 +1,7 @@
 //! From where, and by which way, connections to servers come: `source` with its port ranges, interfaces and other people's
 //! addresses, and values of our own in the PROXY header. What haproxy can is asked of haproxy too, where it is installed.
 
-use lb_harness::{Launch, debian, eventually, loopback};
-use nix::unistd::geteuid;
+use lb_harness::{Launch, debian, eventually, loopback, skip};
 use std::collections::BTreeSet;
 use std::error::Error;
 use std::io::{Read, Write};
@@ -88,7 +87,7 @@ fn ask(stream: &mut TcpStream, headers: &str) -> Result<String, Box<dyn Error>> 
 }
 
 fn programs() -> Vec<PathBuf> {
-    debian::HAPROXY.find().into_iter().chain([PathBuf::from(env!("CARGO_BIN_EXE_lb"))]).collect()
+    debian::HAPROXY.require().into_iter().chain([PathBuf::from(crate::lb())]).collect()
 }
 
 /// Each program with these lines before its one server's.
@@ -158,8 +157,7 @@ fn ports_of_a_range_are_taken_in_turns() -> Done {
 
 #[test]
 fn connections_leave_by_an_interface() -> Done {
-    if !geteuid().is_root() {
-        println!("skipped, binding to an interface takes root's rights");
+    if !skip::unless_root() {
         return Ok(());
     }
     each("", "source 0.0.0.0 interface lo", |_, front, seen| {
@@ -175,8 +173,7 @@ fn privileges_that_are_given_away_are_missed_at_load() -> Done {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("a.cfg");
     std::fs::write(&file, text)?;
-    let said =
-        std::process::Command::new(env!("CARGO_BIN_EXE_lb")).arg("-c").arg("-f").arg(&file).output()?;
+    let said = std::process::Command::new(crate::lb()).arg("-c").arg("-f").arg(&file).output()?;
     assert_eq!(said.status.code(), Some(1));
     let text = String::from_utf8_lossy(&said.stderr);
     assert!(text.contains("require full privileges, so global.uid cannot be changed"), "{text}");
@@ -187,8 +184,7 @@ fn privileges_that_are_given_away_are_missed_at_load() -> Done {
 /// requests after the handshake.)
 #[test]
 fn requests_travel_with_the_first_packet() -> Done {
-    if !geteuid().is_root() {
-        println!("skipped, a network namespace takes root's rights");
+    if !skip::unless_root() {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;
@@ -206,11 +202,10 @@ fn requests_travel_with_the_first_packet() -> Done {
                   END { for (i in name) if (name[i] ~ /^TCPFastOpen(Active|Passive)$/) print name[i] value[i] }' /proc/net/netstat";
     let inside = |script: &str| {
         let mut shell = std::process::Command::new("unshare");
-        shell.args(["-n", "sh", "-c", script, env!("CARGO_BIN_EXE_lb")]).arg(&file).output()
+        shell.args(["-n", "sh", "-c", script, crate::lb()]).arg(&file).output()
     };
     if !inside("ip link set lo up && command -v curl").is_ok_and(|tried| tried.status.success()) {
-        assert!(!debian::demanded(), "no network namespace, or no ip or curl");
-        println!("skipped, needs a network namespace, ip and curl");
+        skip::missing_tool("needs a network namespace, ip and curl");
         return Ok(());
     }
     let out = inside(script)?;
@@ -236,11 +231,7 @@ fn values_travel_in_proxy_headers() -> Done {
          http-request set-header x-two %[fc_pp_tlv(226)]\n\
          http-request set-header x-three none unless {{ fc_pp_tlv(0xE3) -m found }}\n server s {at}\n"
     );
-    let _proxy = Launch::new(env!("CARGO_BIN_EXE_lb"))
-        .config(&config)
-        .listening_on(first)
-        .listening_on(second)
-        .start()?;
+    let _proxy = Launch::new(crate::lb()).config(&config).listening_on(first).listening_on(second).start()?;
     let mut stream = connect(CLIENT, first)?;
     for value in ["abc", "another"] {
         assert_eq!(ask(&mut stream, &format!("X-Own: {value}\r\n"))?, "200");

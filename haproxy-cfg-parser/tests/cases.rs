@@ -1,8 +1,6 @@
 //! Whole files: what is said about each stands beside it, in HAProxy's form.
 //!
-//! `UPDATE=1 cargo test -p haproxy-cfg-parser --test cases` writes the texts anew.
-
-#![allow(clippy::unwrap_used, clippy::expect_used)]
+//! `UPDATE=1 ./tests/run -p haproxy-cfg-parser cases::` writes the texts anew.
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse, render};
 use std::path::Path;

@@ -1,7 +1,5 @@
 //! Laws that hold for every input.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use haproxy_cfg_parser::lex::{Document, quoted};
 use haproxy_cfg_parser::{
     Severity, Source, SystemWorld, evaluate_condition, modernise, parse, print, render, render_carets, tables,

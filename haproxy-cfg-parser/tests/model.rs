@@ -1,7 +1,5 @@
 //! What the typed model says about small files.
 
-#![allow(clippy::unwrap_used, clippy::expect_used)]
-
 use haproxy_cfg_parser::model::{
     ActionArg, Address, Arg, Class, Config, FormatPart, Host, KeepAlive, LogFraming, Mode, Proxy, Scope, Test,
 };

@@ -15,7 +15,7 @@ use lb_core::server::ServerAddress;
 use lb_core::stats::Process;
 use lb_core::{admin, check, clock, process};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -47,7 +47,7 @@ fn plan(text: &str) -> Plan {
 
 /// An address of this machine that nobody listens on.
 fn free() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap()
+    lb_harness::loopback::free_port().unwrap()
 }
 
 #[test]

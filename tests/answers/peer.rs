@@ -5,7 +5,7 @@ use lb_harness::loopback;
 use socket2::{Domain, SockRef, Socket, Type};
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
@@ -38,7 +38,8 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    pub(crate) fn start(case: &Case) -> io::Result<Self> {
+    /// Starts the server of `case`. Once the proxy has started, `proxy` receives the pid that pauses wait for, if any.
+    pub(crate) fn start(case: &Case, proxy: Arc<OnceLock<Option<u32>>>) -> io::Result<Self> {
         let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
         socket.bind(&SocketAddr::new(loopback::own_address(), 0).into())?;
         let addr = socket.local_addr()?.as_socket().ok_or_else(|| io::Error::other("no address"))?;
@@ -53,7 +54,8 @@ impl Peer {
             for (stream, number) in listener.incoming().flatten().zip(0..) {
                 let steps = connections.get(number).or(connections.last()).cloned().unwrap_or_default();
                 let seen = (number == 0).then(|| Arc::clone(&seen));
-                thread::spawn(move || serve(stream, &steps, seen));
+                let proxy = Arc::clone(&proxy);
+                thread::spawn(move || serve(stream, &steps, seen, &proxy));
             }
         });
         Ok(Self { addr, first, _kept: None })
@@ -70,7 +72,12 @@ impl Peer {
 }
 
 /// Goes through the steps, then reads until the other side has ended.
-fn serve(mut stream: TcpStream, steps: &[Step], seen: Option<Arc<Mutex<Option<Vec<u8>>>>>) {
+fn serve(
+    mut stream: TcpStream,
+    steps: &[Step],
+    seen: Option<Arc<Mutex<Option<Vec<u8>>>>>,
+    proxy: &OnceLock<Option<u32>>,
+) {
     let mut read = Vec::new();
     let keep = |read: &[u8]| {
         if let Some(seen) = &seen {
@@ -102,7 +109,12 @@ fn serve(mut stream: TcpStream, steps: &[Step], seen: Option<Arc<Mutex<Option<Ve
                 let _ = SockRef::from(&stream).set_linger(Some(Duration::ZERO));
                 return keep(&read);
             }
-            Step::Pause => thread::sleep(PAUSE),
+            Step::Pause => {
+                if let Some(pid) = proxy.wait() {
+                    lb_harness::wait_until_idle(*pid);
+                }
+                thread::sleep(PAUSE);
+            }
             Step::Refuse => {}
         }
         keep(&read);

@@ -1,6 +1,6 @@
 //! Nodes without a majority, and all of them again.
 
-use crate::site::{LIMIT, Site};
+use crate::cluster::site::{LIMIT, Site};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 

@@ -1,6 +1,6 @@
 //! Nodes far from each other: a connection between them takes longer to be made than an answer may take.
 
-use crate::site::{LIMIT, Site};
+use crate::cluster::site::{LIMIT, Site};
 use lb_harness::eventually;
 use socket2::{Domain, Socket, Type};
 use std::io::{Read, Write};

@@ -1,7 +1,7 @@
 //! A node whose frontend lets nobody in, or whose servers other nodes alone reach, is not fit to hold the address.
 
-use crate::site::{LIMIT, Site};
-use crate::web::Web;
+use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::web::Web;
 use lb_harness::{ask, eventually};
 
 #[test]
@@ -40,7 +40,7 @@ fn a_holder_that_alone_has_lost_its_servers_gives_the_address_away() {
         "backend farm\n option httpchk\n source %SOURCE%\n server s {} check inter 200ms fall 2 rise 2\n",
         web.at
     ));
-    (0..3).for_each(|index| site.start_node(index));
+    site.start_all();
     let first = site.holder();
     site.shows(first, "show cluster health", "farm/s up up lb");
     web.cut(Some(site.source(first)));

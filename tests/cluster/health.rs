@@ -1,7 +1,7 @@
 //! Health that three nodes share: who checks, what a death costs, and what each makes of what it alone cannot reach.
 
-use crate::site::{LIMIT, Site};
-use crate::web::Web;
+use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::web::Web;
 use lb_harness::{ask, eventually};
 use nix::sys::signal::Signal;
 use std::sync::Arc;

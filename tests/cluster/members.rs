@@ -1,7 +1,7 @@
 //! Nodes that come, go and take another's place while the others run.
 
-use crate::site::{LIMIT, Site};
-use crate::watch::Watch;
+use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::watch::Watch;
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 

@@ -1,13 +1,9 @@
 //! The address moves when its holder dies, and when it is told to end.
 
-use crate::site::Site;
-use crate::watch::Watch;
+use crate::cluster::site::Site;
+use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
-use std::thread::sleep;
 use std::time::Duration;
-
-/// Long enough to see more answers of whoever answers.
-const A_WHILE: Duration = Duration::from_millis(300);
 
 /// Ends the holder by a signal: another answers, and requests fail in between alone.
 fn moves_by(site: &mut Site, signal: Signal) -> (usize, usize) {
@@ -15,10 +11,10 @@ fn moves_by(site: &mut Site, signal: Signal) -> (usize, usize) {
     // A soft stop passes over requests for connections at its end, which systems repeat after a second.
     let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
     let watch = Watch::waiting(site.front, Duration::from_secs(patience));
-    sleep(A_WHILE);
+    watch.wait_for_responses(&Site::name(first));
     let told = site.end(first, signal);
     let second = site.holder_among(|index| index != first);
-    sleep(A_WHILE);
+    watch.wait_for_responses(&Site::name(second));
     watch.stop().assert_one_move(&Site::name(first), &Site::name(second));
     let handed_over = told.contains("let go of the virtual addresses") && told.contains("it hands over.");
     assert_eq!(handed_over, signal != Signal::SIGKILL, "{told}");
@@ -34,6 +30,7 @@ fn a_killed_holder_is_replaced_and_a_terminated_one_hands_over() {
     site.start_node(killed);
     site.says(killed, " leads, term ");
     let holder = site.holder();
+    watch.wait_for_responses(&Site::name(holder));
     watch.stop().assert_all_by(&Site::name(holder));
     assert_ne!(holder, killed);
     moves_by(&mut site, Signal::SIGTERM);

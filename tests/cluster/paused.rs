@@ -1,12 +1,10 @@
 //! A holder that is stopped, for longer than its lease, and goes on.
 
-use crate::site::{LIMIT, Site};
-use crate::watch::Watch;
+use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
 use std::io::{Read, Write};
 use std::net::TcpStream;
-use std::thread::sleep;
-use std::time::Duration;
 
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 
@@ -21,20 +19,19 @@ fn one_that_was_paused_does_not_answer_after_its_lease() {
     assert_ne!(kept.read(&mut buffer).unwrap(), 0);
 
     let watch = Watch::start(site.front);
-    sleep(Duration::from_millis(100));
+    watch.wait_for_responses(&Site::name(first));
     site.signal(first, Signal::SIGSTOP);
     // Its kernel takes some of the connections until it wakes: who does not answer, is not believed.
     let second = site.holder_among(|index| index != first);
     kept.write_all(REQUEST).unwrap();
-    sleep(Duration::from_millis(300));
     site.signal(first, Signal::SIGCONT);
     assert_eq!(site.answers(site.own(first)), Some(first));
     site.says(first, "its lease is over.");
-    sleep(Duration::from_millis(300));
+    watch.wait_for_responses(&Site::name(second));
 
     // Nothing came, not even an end that looks orderly.
     let end = kept.read(&mut buffer);
     assert!(end.is_err(), "{end:?} {}", String::from_utf8_lossy(&buffer));
     let seen = watch.stop();
-    assert_eq!(seen.holders(), [Site::name(first), Site::name(second)], "{seen:?}");
+    assert_eq!(seen.holders_by_completion(), [Site::name(first), Site::name(second)], "{seen:?}");
 }

@@ -1,6 +1,6 @@
 //! `prefer` and `notify`.
 
-use crate::site::{LIMIT, Site};
+use crate::cluster::site::{LIMIT, Site};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::fs;

@@ -1,8 +1,8 @@
 //! `lb cluster push` with three nodes: a file that all take, that one refuses, that is taken back, and that a node takes later.
 
-use crate::site::LIMIT;
-use crate::watch::{Watch, ask};
-use crate::web::Web;
+use crate::cluster::site::LIMIT;
+use crate::cluster::watch::{Watch, ask};
+use crate::cluster::web::Web;
 use lb_harness::{Launch, Proxy, command, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -11,10 +11,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread;
-use std::time::Duration;
 use tempfile::TempDir;
-
-const LB: &str = env!("CARGO_BIN_EXE_lb");
 
 struct Fleet {
     dir: TempDir,
@@ -71,7 +68,8 @@ impl Fleet {
     fn start_node(&mut self, index: usize) {
         // Each in a folder of its own, so that messages say the same.
         let folder = self.dir.path().join(format!("at{index}"));
-        let launch = Launch::server(LB).arg("-db").arg("-C").arg(folder).arg("-f").arg("haproxy.cfg");
+        let launch =
+            Launch::server(crate::lb()).arg("-db").arg("-C").arg(folder).arg("-f").arg("haproxy.cfg");
         let launch = self.args.iter().fold(launch, |launch, word| launch.arg(word));
         let launch = launch
             .env("NODE", format!("lb{}", index + 1))
@@ -99,7 +97,7 @@ impl Fleet {
     fn push(&self, index: usize, text: &str, options: &str) -> (i32, String) {
         let file = self.dir.path().join(format!("new{index}"));
         fs::write(&file, text).unwrap();
-        let pushed = Command::new(LB)
+        let pushed = Command::new(crate::lb())
             .args(["cluster", "push", "--socket"])
             .arg(self.socket(index))
             .args(options.split_whitespace())
@@ -232,7 +230,6 @@ fn a_node_that_was_away_makes_up_for_it_and_edits_are_kept() {
     });
     assert!(pushed.contains(&format!("lb{} does not answer any more", leader + 1)), "{pushed}");
     fleet.assert_runs("four", &four);
-    thread::sleep(Duration::from_millis(100));
     fleet.start_node(leader);
     fleet.assert_runs("four", &four);
 }

@@ -1,7 +1,7 @@
 //! Another file for a running node.
 
-use crate::site::Site;
-use crate::watch::Watch;
+use crate::cluster::site::Site;
+use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
 use std::fs;
 
@@ -20,7 +20,7 @@ fn a_reload_keeps_the_node_and_names_what_waits_for_a_restart() {
     site.says(holder, "'data-dir' of the cluster has changed, which takes effect at the next start only.");
     site.says(holder, "Loading success.");
     let own = site.own(holder);
-    assert!(lb_harness::eventually(crate::site::LIMIT, || {
+    assert!(lb_harness::eventually(crate::cluster::site::LIMIT, || {
         lb_harness::ask(own, "GET /new", &[], "").is_ok_and(|answer| answer.text() == "new")
     }));
 

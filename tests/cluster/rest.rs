@@ -1,6 +1,6 @@
 //! The cost of nodes while nothing happens: a measurement, for a machine that has nothing else to do.
 
-use crate::site::Site;
+use crate::cluster::site::Site;
 use std::fs;
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,6 @@
 //! What operators see, on every node, and the command that moves the lead.
 
-use crate::site::Site;
+use crate::cluster::site::Site;
 use lb_harness::ask;
 
 #[test]

@@ -1,9 +1,10 @@
 //! A cluster of three, each node a process of its own.
 
-use crate::watch::ask;
+use crate::cluster::watch::ask;
+use lb_harness::loopback::Network;
 use lb_harness::{Launch, Proxy, command, eventually, insist, loopback};
 use nix::sys::signal::Signal;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -14,6 +15,8 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 /// The nodes, and where clients find them.
 pub(crate) struct Site {
     dir: TempDir,
+    /// Holds the virtual addresses and the nodes' source addresses.
+    pub(crate) network: Network,
     /// The virtual address.
     pub(crate) front: SocketAddr,
     own: Vec<SocketAddr>,
@@ -38,15 +41,12 @@ impl Site {
         let dir = tempfile::Builder::new().prefix("lbc").tempdir().unwrap();
         std::fs::write(dir.path().join("secret"), "shared by these three alone").unwrap();
         let port = || loopback::free_port().unwrap();
-        // Nobody's own, and beside those that the harness gives to processes.
-        let [_, high, middle, low] = match loopback::own_address() {
-            IpAddr::V4(own) => own.octets(),
-            IpAddr::V6(_) => unreachable!("loopback addresses of tests are IPv4"),
-        };
-        let front = SocketAddr::new(Ipv4Addr::new(127, high ^ 0xc0, middle, low).into(), port().port());
+        let network = Network::reserve().unwrap();
+        let front = SocketAddr::new(network.host(100), port().port());
         let (own, links) = ((0..3).map(|_| port()).collect(), (0..3).map(|_| port()).collect());
         Self {
             dir,
+            network,
             front,
             own,
             links,
@@ -69,8 +69,7 @@ impl Site {
     pub(crate) fn start_two_and(witness: usize) -> Self {
         let mut site = Self::new();
         site.witness = Some(witness);
-        (0..3).for_each(|index| site.start_node(index));
-        site.holder();
+        site.start_all();
         site
     }
 
@@ -78,9 +77,19 @@ impl Site {
     pub(crate) fn start_with(args: &[&'static str]) -> Self {
         let mut site = Self::new();
         site.args = args.to_vec();
-        (0..3).for_each(|index| site.start_node(index));
-        site.holder();
+        site.start_all();
         site
+    }
+
+    /// Starts the three nodes and waits until they agree on the holder, so that any two of them form a quorum.
+    pub(crate) fn start_all(&mut self) {
+        (0..3).for_each(|index| self.start_node(index));
+        let holder = |index| {
+            let status = self.command(index, "show cluster");
+            (0..3).find(|holder| status.contains(&format!("\nholder: {}\n", Self::name(*holder))))
+        };
+        let agree = || matches!([0, 1, 2].map(holder), [Some(a), Some(b), Some(c)] if a == b && b == c);
+        assert!(eventually(LIMIT, agree), "the nodes do not agree on a holder\n{}", self.all_said());
     }
 
     /// One more node, which is not started.
@@ -139,12 +148,7 @@ impl Site {
 
     /// Where a node's connections to servers come from: what `%SOURCE%` in lines is.
     pub(crate) fn source(&self, index: usize) -> IpAddr {
-        let [_, high, middle, low] = match self.front.ip() {
-            IpAddr::V4(front) => front.octets(),
-            IpAddr::V6(_) => unreachable!("the virtual address is IPv4"),
-        };
-        let low = low ^ u8::try_from(index + 1).unwrap();
-        Ipv4Addr::new(127, high ^ 0x20, middle, low).into()
+        self.network.host(u8::try_from(index + 1).unwrap())
     }
 
     /// A node's file: both frontends answer with its name.
@@ -180,7 +184,7 @@ impl Site {
 
     /// Starts a node, and waits until it serves its own address, or is there for the others.
     pub(crate) fn start_node(&mut self, index: usize) {
-        let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&self.config(index));
+        let launch = Launch::new(crate::lb()).config(&self.config(index));
         let launch = self.args.iter().fold(launch, |launch, word| launch.arg(word));
         let listening = if self.witness == Some(index) { self.links[index] } else { self.own[index] };
         self.nodes[index] = Some(launch.listening_on(listening).start().unwrap());

@@ -1,10 +1,10 @@
 //! `spread on`: each virtual address has a holder of its own.
 
-use crate::site::{LIMIT, Site};
-use crate::watch::Watch;
+use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::watch::Watch;
 use lb_harness::{ask, eventually};
 use nix::sys::signal::Signal;
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 
 /// Three addresses, and the nodes that answer there.
 struct Spread {
@@ -15,12 +15,7 @@ struct Spread {
 impl Spread {
     fn start() -> Self {
         let mut site = Site::new();
-        let IpAddr::V4(first) = site.front.ip() else { unreachable!("the virtual address is IPv4") };
-        let [_, high, middle, low] = first.octets();
-        // Quarters of the loopback network that nothing else of a test is in.
-        let fronts = [0, 0x40, 0x80].map(|quarter| {
-            SocketAddr::new(Ipv4Addr::new(127, high ^ quarter, middle, low).into(), site.front.port())
-        });
+        let fronts = [100, 101, 102].map(|host| SocketAddr::new(site.network.host(host), site.front.port()));
         let more = &fronts[1..];
         site.say(" spread on\n");
         more.iter().for_each(|front| site.say(&format!(" virtual-ip {} bind-only\n", front.ip())));
@@ -57,11 +52,12 @@ fn each_node_holds_one_and_a_dead_one_loses_its_own_alone() {
     let scraped = ask(spread.site.own(1), "GET /metrics", &[], "").unwrap().text();
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
-    // The cluster's leader dies: the others keep what they hold.
+    // Whether or not the dead node led the cluster, the others keep their addresses.
     let others = [second, third].map(Watch::start);
     spread.site.end(0, Signal::SIGKILL);
     spread.until([Some(1), Some(1), Some(2)]);
     for (watch, name) in others.into_iter().zip(["lb2", "lb3"]) {
+        watch.wait_for_responses(name);
         watch.stop().assert_all_by(name);
     }
     spread.site.start_node(0);
@@ -85,9 +81,10 @@ fn an_emptied_node_has_a_vote_on_each_address_again() {
     std::fs::remove_dir_all(spread.site.path("lb3")).unwrap();
     spread.site.start_node(2);
     spread.site.says(2, "is in a cluster already; this node waits to be added.");
-    let leader = (0..2).find(|index| spread.site.command(*index, "show cluster").contains(", leader, term "));
+    // A follower forwards the command, so any node that has a leader will do.
+    spread.site.shows(0, "show cluster", "\nquorum: yes\n");
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));
-    assert_eq!(spread.site.command(leader.unwrap(), &added), "\n");
+    assert_eq!(spread.site.command(0, &added), "\n");
     spread.until([Some(0), Some(1), Some(2)]);
     // The two are a majority for all three addresses.
     spread.site.end(0, Signal::SIGKILL);

@@ -1,12 +1,12 @@
 //! What keeps a node from starting, and what it says then.
 
-use crate::site::Site;
+use crate::cluster::site::Site;
 use lb_harness::Launch;
 use std::net::TcpListener;
 
 /// What a program says that must not start.
 fn refused(config: &str) -> String {
-    let (status, text) = Launch::new(env!("CARGO_BIN_EXE_lb")).config(config).refused().unwrap();
+    let (status, text) = Launch::new(crate::lb()).config(config).refused().unwrap();
     assert_eq!(status.code(), Some(1), "{text}");
     text
 }

@@ -1,19 +1,22 @@
 //! Nodes restarted one by one, the leader last, as for a new version; and certificates that are renewed meanwhile.
 
-use crate::site::{LIMIT, Site};
-use crate::watch::Watch;
+use crate::cluster::site::{LIMIT, Site};
+use crate::cluster::watch::Watch;
 use lb_harness::{ask, debian, eventually};
 use nix::sys::signal::Signal;
+use std::collections::BTreeSet;
 use std::fs;
 use std::net::IpAddr;
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
 
 #[test]
 fn nodes_are_restarted_one_by_one_and_the_address_moves_once() {
     let mut site = Site::start();
     let holder = site.holder();
     let watch = Watch::start(site.front);
+    watch.wait_for_responses(&Site::name(holder));
     for index in (0..3).filter(|index| *index != holder) {
         site.end(index, Signal::SIGTERM);
         site.start_node(index);
@@ -24,7 +27,7 @@ fn nodes_are_restarted_one_by_one_and_the_address_moves_once() {
     let next = site.holder_among(|index| index != holder);
     site.start_node(holder);
     site.shows(holder, "show cluster", " follower, term ");
-    assert_eq!(site.holder(), next);
+    watch.wait_for_responses(&Site::name(next));
     assert_eq!(watch.stop().holders(), [Site::name(holder), Site::name(next)]);
 }
 
@@ -43,14 +46,12 @@ fn metric(site: &Site, index: usize, name: &str) -> f64 {
 
 #[test]
 fn certificates_are_renewed_by_reloads_without_a_link_lost() {
-    if Command::new("openssl").arg("version").output().is_err() {
-        assert!(!debian::demanded(), "openssl is missing");
-        println!("skipped, needs openssl");
+    if (debian::Tool { program: "openssl", package: "openssl" }).require().is_none() {
         return;
     }
     let mut site = Site::new();
     let keys = site.path("keys");
-    let lb = env!("CARGO_BIN_EXE_lb");
+    let lb = crate::lb();
     sh(&format!("{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());
     // One that ends in some days.
     sh(
@@ -61,24 +62,23 @@ fn certificates_are_renewed_by_reloads_without_a_link_lost() {
         &keys,
     );
     site.keys = Some(keys.clone());
-    (0..3).for_each(|index| site.start_node(index));
-    site.holder();
+    site.start_all();
     site.says(0, "lb1.pem', that ends in ");
     assert!((4.0..=6.0).contains(&metric(&site, 0, "lb_cluster_certificate_days")));
 
     sh(&format!("rm keys/lb?.pem\n{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());
-    // A busy machine may lose one by itself.
-    let kept = (1..=3).any(|reloads| {
-        let before = links(&site);
-        for index in 0..3 {
-            site.signal(index, Signal::SIGUSR2);
-            let done = || site.node(index).stderr().matches("Loading success.").count() >= reloads;
-            assert!(eventually(LIMIT, done));
-        }
-        let after = links(&site);
-        !before.is_empty() && before.iter().all(|link| after.contains(link))
+    let before = settled_links(&site);
+    for index in 0..3 {
+        site.signal(index, Signal::SIGUSR2);
+        site.says(index, "Loading success.");
+    }
+    // A read of the kernel's table can miss a line, but a link that was closed never returns.
+    let mut missing = before.clone();
+    let all_seen = eventually(LIMIT, || {
+        missing = &missing - &links(&site);
+        missing.is_empty()
     });
-    assert!(kept, "links are made anew");
+    assert!(all_seen, "of {before:?}, these were closed: {missing:?}");
     let days = || metric(&site, 0, "lb_cluster_certificate_days");
     assert!(eventually(LIMIT, || days() > 30.0), "{}", days());
     // New ones are made with what is new.
@@ -88,8 +88,22 @@ fn certificates_are_renewed_by_reloads_without_a_link_lost() {
     site.shows(other, "show cluster", " follower, term ");
 }
 
-/// The connections between nodes: both ends of those that were made to where a node listens for others.
-fn links(site: &Site) -> Vec<String> {
+/// Waits until the connections that only serve to form the cluster have closed, and returns the others.
+fn settled_links(site: &Site) -> BTreeSet<String> {
+    let (mut known, mut since) = (links(site), Instant::now());
+    let is_settled = eventually(LIMIT, || {
+        let now = links(site);
+        if !known.is_subset(&now) {
+            (known, since) = (now, Instant::now());
+        }
+        since.elapsed() > Duration::from_secs(1)
+    });
+    assert!(is_settled && !known.is_empty(), "{known:?}");
+    known
+}
+
+/// Lists the established connections between nodes, each as its two addresses.
+fn links(site: &Site) -> BTreeSet<String> {
     let end = |index: usize| {
         let link = site.link(index);
         let IpAddr::V4(ip) = link.ip() else { unreachable!("nodes are at 127/8") };

@@ -1,6 +1,7 @@
 //! Clients that ask at the virtual address all the time, each request on a connection of its own, and note what came.
 
-use lb_harness::glance;
+use crate::cluster::site::LIMIT;
+use lb_harness::{eventually, glance};
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,6 +13,9 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 const CLIENTS: usize = 3;
 /// How long a client waits for an answer.
 const PATIENCE: Duration = Duration::from_millis(500);
+
+/// Responses that [`Watch::wait_for_responses`] waits for. On an idle machine they take about 300 ms.
+const SAMPLE: usize = 400;
 
 /// One request.
 #[derive(Clone, Debug)]
@@ -53,6 +57,19 @@ impl Watch {
         Self { stop: stop.drop_guard(), seen, clients }
     }
 
+    /// Waits until the node `name` has sent a further [`SAMPLE`] responses.
+    #[track_caller]
+    pub(crate) fn wait_for_responses(&self, name: &str) {
+        let count =
+            || self.seen.lock().unwrap().iter().filter(|asked| asked.by.as_deref() == Some(name)).count();
+        let wanted = count() + SAMPLE;
+        assert!(
+            eventually(LIMIT, || count() >= wanted),
+            "{name}: {:?}",
+            Seen(self.seen.lock().unwrap().clone())
+        );
+    }
+
     /// The answers and failures, in the order in which the requests ended.
     pub(crate) fn stop(self) -> Seen {
         drop(self.stop);
@@ -86,8 +103,25 @@ impl fmt::Debug for Seen {
 }
 
 impl Seen {
-    /// Who answered, in order, each change once.
+    /// Lists the nodes that responded, in order. A request that was already in flight when a new holder first
+    /// responded says nothing about the order: its client may have been descheduled before it noted the time.
     pub(crate) fn holders(&self) -> Vec<&str> {
+        let mut holders: Vec<&str> = Vec::new();
+        let mut changed: Option<Instant> = None;
+        for asked in &self.0 {
+            let Some(name) = asked.by.as_deref() else { continue };
+            let is_concurrent =
+                holders.contains(&name) && changed.is_some_and(|changed| asked.begun < changed);
+            if holders.last() != Some(&name) && !is_concurrent {
+                holders.push(name);
+                changed = Some(asked.ended);
+            }
+        }
+        holders
+    }
+
+    /// Like [`Self::holders`], but counts requests in flight too.
+    pub(crate) fn holders_by_completion(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = self.0.iter().filter_map(|asked| asked.by.as_deref()).collect();
         holders.dedup();
         holders

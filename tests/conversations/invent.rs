@@ -1,6 +1,6 @@
 //! Conversations made up by chance: rules that meddle with what frames messages, and messages that are odd and legal.
 
-use crate::message::{Answer, Body, Conversation, Exchange, Frame, Header, Request};
+use crate::conversations::message::{Answer, Body, Conversation, Exchange, Frame, Header, Request};
 use lb_harness::Chance;
 
 /// Headers that proxies act on, and two that they do not, with values that rules and messages give them.

@@ -1,6 +1,6 @@
 //! Differences whose reason is known: `known.txt`.
 
-use crate::message::Conversation;
+use crate::conversations::message::Conversation;
 
 /// Each line that does not begin with `#` is one pattern; `known.txt` says how they are read.
 pub(crate) struct Known(Vec<String>);

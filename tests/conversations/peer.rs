@@ -1,6 +1,6 @@
 //! The server behind the proxies: it knows from a request's mark what to answer, and keeps what came.
 
-use crate::{
+use crate::conversations::{
     heard::Message,
     message::{Answer, MARK},
 };

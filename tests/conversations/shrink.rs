@@ -1,6 +1,6 @@
 //! Conversations that differ, with all left out that the difference does not need.
 
-use crate::message::{Body, Conversation, Exchange, Frame, Header};
+use crate::conversations::message::{Body, Conversation, Exchange, Frame, Header};
 
 /// Conversations that are this one with one thing less, or one thing plainer, the greatest step first.
 pub(crate) fn smaller(of: &Conversation) -> Vec<Conversation> {

@@ -1,6 +1,6 @@
 //! Many conversations with one program at a time.
 
-use crate::{
+use crate::conversations::{
     heard::{Frame, Message},
     message::Conversation,
     peer::Peer,

@@ -1,8 +1,6 @@
 //! ACME against pebble, the test server of Let's Encrypt.
 
-use crate::support::{
-    client::Tls, message::response, origin::Origin, pki::Ca, require, site::Site, wait_until,
-};
+use crate::support::{client::Tls, message::response, origin::Origin, pki::Ca, site::Site, wait_until};
 use lb_harness::debian::Tool;
 use lb_harness::{Launch, NameServer, Proxy, Say, loopback};
 use std::net::SocketAddr;
@@ -25,7 +23,7 @@ pub(crate) struct Pebble {
 impl Pebble {
     pub(crate) fn start(site: &Site) -> Option<Self> {
         let (program, files, address) =
-            (require(PEBBLE)?, tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
+            (PEBBLE.require()?, tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
         let (pem, dns) =
             (Ca::new(files.path(), "ca.crt").issue("acme.test", 2), NameServer::start().unwrap());
         for name in ["acme.test", "a.test", "b.test"] {

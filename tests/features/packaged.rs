@@ -1,18 +1,17 @@
 //! Every feature that touches files or names, as the package runs lb: `-W`, `chroot`, `user`, and a
 //! working directory that the worker cannot write. Needs root.
 
-use crate::acme::{FRONTEND, Pebble, served};
-use crate::outbound::{instances, tracing};
+use crate::features::acme::{FRONTEND, Pebble, served};
+use crate::features::outbound::{instances, tracing};
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};
-use lb_harness::{Say, Syslog, debian};
+use lb_harness::{Say, Syslog};
 use std::os::unix::fs::PermissionsExt;
 
 #[test]
 fn files_and_names_work_without_privileges_and_across_a_reload() {
-    if !nix::unistd::geteuid().is_root() {
-        assert!(!debian::demanded(), "chroot needs root");
-        return println!("skipped: chroot needs root");
+    if !lb_harness::skip::unless_root() {
+        return;
     }
     let mut site = Site::new();
     let Some(pebble) = Pebble::start(&site) else { return };

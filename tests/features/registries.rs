@@ -1,6 +1,6 @@
 //! Service discovery against real Consul and Kubernetes servers (`just registries`).
 
-use crate::support::{client::Tls, message::Message, pki::Ca, require, site::Site, wait_until};
+use crate::support::{client::Tls, message::Message, pki::Ca, site::Site, wait_until};
 use lb_harness::debian::Tool;
 use lb_harness::{Launch, ask, loopback};
 use serde_json::{Value, json};
@@ -14,7 +14,7 @@ const KUBE_APISERVER: Tool = Tool { program: "kube-apiserver", package: "kuberne
 #[test]
 #[ignore = "needs consul: just registries"]
 fn consul() {
-    let Some(program) = require(CONSUL) else { return };
+    let Some(program) = CONSUL.require() else { return };
     let mut site = Site::new();
     let [http, https, server, serf] = [(); 4].map(|()| loopback::free_port().unwrap());
     let pem = Ca::new(site.directory(), "ca.crt").issue(&http.ip().to_string(), 2);
@@ -74,7 +74,7 @@ fn kubernetes_request(api: SocketAddr, request: &str, body: &Value) -> Option<u1
 #[test]
 #[ignore = "needs etcd and kube-apiserver: just registries"]
 fn kubernetes() {
-    let Some((etcd, apiserver)) = require(ETCD).zip(require(KUBE_APISERVER)) else { return };
+    let Some((etcd, apiserver)) = ETCD.require().zip(KUBE_APISERVER.require()) else { return };
     let mut site = Site::new();
     let [store, peer, api] = [(); 3].map(|()| loopback::free_port().unwrap());
     let pem = Ca::new(site.directory(), "ca.crt").issue(&api.ip().to_string(), 2);

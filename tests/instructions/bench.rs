@@ -1,4 +1,4 @@
-//! User instructions that lb spends on one request, counted by valgrind: `cargo bench --bench instructions`.
+//! User instructions that lb spends on one request, counted by valgrind: `cargo bench --workspace --bench instructions`.
 //!
 //! The count hardly depends on the machine and not on what else it does, so a figure that rises is work that was added. Exit status 1 where
 //! one is more than [`SLACK`] above what `recorded.txt` says; `--record` writes today's figures there. Arguments are names of

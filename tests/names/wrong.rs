@@ -1,6 +1,6 @@
 //! Answers that are wrong, cut, too long or binary: a server gets an address from none of them, but where haproxy would.
 
-use crate::{Done, PATIENCE, addresses};
+use crate::names::{Done, PATIENCE, addresses};
 use lb_harness::{Launch, NameServer, Say, debian, eventually, loopback};
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -162,11 +162,11 @@ fn verdicts(program: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> 
 
 #[test]
 fn wrong_answers_lead_nowhere() -> Done {
-    let found = verdicts(Path::new(env!("CARGO_BIN_EXE_lb")))?;
+    let found = verdicts(Path::new(crate::lb()))?;
     assert!(found.len() > 90, "{} answers", found.len());
     let believed: Vec<_> = found.iter().filter(|(_, ip)| *ip != "-").map(|(what, _)| what.as_str()).collect();
     assert_eq!(believed, ["nothing is wrong"]);
-    if let Some(haproxy) = debian::HAPROXY.find() {
+    if let Some(haproxy) = debian::HAPROXY.require() {
         let theirs = verdicts(&haproxy)?;
         let more: Vec<_> =
             theirs.iter().filter(|(_, ip)| *ip != "-").map(|(what, _)| what.as_str()).collect();

@@ -1,4 +1,4 @@
-//! CPU time per request and memory per connection of lb beside haproxy and nginx: `cargo bench --bench performance`.
+//! CPU time per request and memory per connection of lb beside haproxy and nginx: `cargo bench --workspace --bench performance`.
 //!
 //! How it is measured and how to read the table: `README.md` beside this file.
 

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 /// What `--help` prints.
 pub(crate) const USAGE: &str = "\
-cargo bench --bench performance [-- OPTIONS]
+cargo bench --workspace --bench performance [-- OPTIONS]
   --scenario NAME    only this one, or with 'h2*' all whose names begin so (may stand several times); --list prints the
                      names. Without it all run but those of HTTP/2
   --rounds N         rounds per scenario, the proxies taking turns in each (default 5)

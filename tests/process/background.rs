@@ -1,6 +1,6 @@
 //! `-D` and `daemon`.
 
-use crate::program::{End, LIMIT, Place, children, exists, is_lb, main_says, status};
+use crate::process::program::{End, LIMIT, Place, children, exists, is_lb, main_says, needs_lb, status};
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -72,8 +72,7 @@ fn a_pid_file_that_cannot_be_written_is_fatal() {
 
 #[test]
 fn a_worker_that_cannot_start_fails_the_starter() {
-    if !is_lb() || !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: needs lb, and root for chroot");
+    if !needs_lb() || !lb_harness::skip::unless_root() {
         return;
     }
     let place = Place::new();

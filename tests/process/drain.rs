@@ -1,6 +1,6 @@
 //! What a stop does to requests under way.
 
-use crate::program::{End, LIMIT, Place};
+use crate::process::program::{End, LIMIT, Place};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::io::{Read, Write};

@@ -1,13 +1,13 @@
 //! Flags that answer and end, and their exit codes.
 
-use crate::program::{self, End, Place, is_lb, main_says};
+use crate::process::program::{self, End, Place, is_lb, main_says, needs_lb};
 use std::fs::File;
 use std::io::Seek;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
 /// The words of a line, with `CFG` for a good configuration.
-fn run(place: &Place, line: &str) -> crate::program::Ended {
+fn run(place: &Place, line: &str) -> crate::process::program::Ended {
     let config = place.config("");
     place.run(line.split_whitespace().map(|word| match word {
         "CFG" => config.display().to_string(),
@@ -81,7 +81,7 @@ fn a_bad_configuration_names_file_and_line() {
 /// systemd names the file behind stderr in the environment where that is its journal.
 #[test]
 fn the_journal_is_told_how_grave_a_message_is() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -225,7 +225,7 @@ fn keywords_are_listed_by_class() {
 fn loaded_object_files_are_listed() {
     let place = Place::new();
     let ended = run(&place, "-dL -c -f CFG");
-    let program = std::fs::canonicalize(crate::program::path()).unwrap();
+    let program = std::fs::canonicalize(crate::process::program::path()).unwrap();
     assert!(ended.stdout.starts_with("List of loaded object files:\n"));
     assert!(ended.stdout.lines().any(|line| line == program.to_str().unwrap()), "{}", ended.stdout);
 }
@@ -236,7 +236,7 @@ fn the_check_ends_with_what_lb_does_not_do() {
     // The error of one line hides nothing of the others.
     let front = format!("frontend f\n mode http\n bind {}\n filter spoe\n nonsense\n", place.front);
     place.write("mixed.cfg", &format!("{front} http-request set-bandwidth-limit x\n filter bwlim-in x\n"));
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let ended = run(&place, "-c -f mixed.cfg");
@@ -260,7 +260,7 @@ fn a_good_file_is_reported_on_demand() {
     let sections =
         format!("frontend f\n mode http\n bind {}\n default_backend b\nbackend b\n mode http\n", place.front);
     place.write("good.cfg", &format!("{sections} server a 127.0.0.1:1\n server b 127.0.0.1:2\n"));
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let asked = run(&place, "--report -f good.cfg");
@@ -273,7 +273,7 @@ fn a_good_file_is_reported_on_demand() {
 
 #[test]
 fn an_address_that_lb_cannot_listen_on_is_refused_by_the_check() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();

@@ -1,7 +1,7 @@
 //! Listening sockets that go from process to process, while clients connect.
 
-use crate::program::{End, LIMIT, Place, Running, path};
-use crate::reload::command;
+use crate::process::program::{End, LIMIT, Place, Running, path};
+use crate::process::reload::command;
 use lb_harness::debian::HAPROXY;
 use lb_harness::{eventually, loopback};
 use std::io::{Read, Write};
@@ -159,10 +159,7 @@ fn from_lb_to_lb() {
 
 #[test]
 fn from_haproxy_to_lb_and_back() {
-    let Some(haproxy) = HAPROXY.find() else {
-        assert!(!lb_harness::debian::demanded(), "haproxy is not installed");
-        return eprintln!("skipped: haproxy is not installed");
-    };
+    let Some(haproxy) = HAPROXY.require() else { return };
     let lb = path();
     hands_over((&haproxy, 1), (&lb, 2), &["-db"]);
     // haproxy takes one socket of an address, and what had come to those of further threads may be reset.

@@ -1,16 +1,15 @@
 //! `user`, `group`, `chroot`: who carries traffic.
 
-use crate::program::{End, Place, is_lb, status};
+use crate::process::program::{End, Place, is_lb, status};
 use nix::sys::signal::Signal;
 
 /// Everybody's user and group for nothing in particular.
 fn nobody() -> Option<(nix::unistd::User, nix::unistd::Group)> {
-    if !nix::unistd::geteuid().is_root() {
-        eprintln!("skipped: needs root");
+    if !lb_harness::skip::unless_root() {
         return None;
     }
-    let user = nix::unistd::User::from_name("nobody").ok()??;
-    let group = nix::unistd::Group::from_gid(user.gid).ok()??;
+    let user = nix::unistd::User::from_name("nobody").unwrap().unwrap();
+    let group = nix::unistd::Group::from_gid(user.gid).unwrap().unwrap();
     Some((user, group))
 }
 

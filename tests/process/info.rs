@@ -1,7 +1,7 @@
 //! `show info` tells what is there, and 0 only of what is not.
 
-use crate::program::{LIMIT, Place};
-use crate::reload::{DEFAULTS, cli};
+use crate::process::program::{LIMIT, Place};
+use crate::process::reload::{DEFAULTS, cli};
 use lb_harness::{ask, eventually, loopback};
 
 /// A field, as a number.

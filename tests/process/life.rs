@@ -1,6 +1,6 @@
 //! One process in the foreground, and its signals.
 
-use crate::program::{End, LIMIT, Place};
+use crate::process::program::{End, LIMIT, Place};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
@@ -34,7 +34,7 @@ fn hangup_tells_the_state_of_servers_and_the_program_goes_on() {
     running.signal(Signal::SIGHUP);
     running.signal(Signal::SIGQUIT);
     running.signal(Signal::SIGPIPE);
-    std::thread::sleep(std::time::Duration::from_millis(100));
+    running.says(" : SIGHUP: Proxy f has no servers.", 1);
     let ended = running.end_by(Signal::SIGTERM);
     assert!(ended.stderr.contains("SIGHUP received, dumping servers states.\n"), "{}", ended.stderr);
     assert!(ended.stderr.contains(" : SIGHUP: Proxy f has no servers."), "{}", ended.stderr);

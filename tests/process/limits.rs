@@ -1,6 +1,6 @@
 //! Descriptors and connections.
 
-use crate::program::{End, LIMIT, Place, main_says, open_files};
+use crate::process::program::{End, LIMIT, Place, main_says, open_files};
 use lb_harness::eventually;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -8,16 +8,16 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 /// Runs `prlimit` before the program: soft and hard limit of open files.
-fn limited(place: &Place, limits: &str, global: &str) -> crate::program::Ended {
+fn limited(place: &Place, limits: &str, global: &str) -> crate::process::program::Ended {
     let config = place.config(global);
     let output = Command::new("prlimit")
         .arg(format!("--nofile={limits}"))
-        .arg(crate::program::path())
+        .arg(crate::process::program::path())
         .args(["-f", config.to_str().unwrap()])
         .current_dir(place.dir.path())
         .output()
         .unwrap();
-    crate::program::Ended {
+    crate::process::program::Ended {
         end: End::Code(output.status.code().unwrap_or(-1)),
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),

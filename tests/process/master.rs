@@ -1,6 +1,6 @@
 //! `-W`: a monitor and a worker.
 
-use crate::program::{End, LIMIT, Place, Running, exists, is_lb};
+use crate::process::program::{End, LIMIT, Place, Running, exists, is_lb};
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;

@@ -20,12 +20,20 @@ pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
 /// The program under test.
 pub(crate) fn path() -> PathBuf {
-    std::env::var_os("PROCESS_TEST_PROGRAM").map_or_else(|| env!("CARGO_BIN_EXE_lb").into(), PathBuf::from)
+    std::env::var_os("PROCESS_TEST_PROGRAM").map_or_else(|| crate::lb().into(), PathBuf::from)
 }
 
 /// The program under test is lb, not haproxy.
 pub(crate) fn is_lb() -> bool {
     std::env::var_os("PROCESS_TEST_PROGRAM").is_none()
+}
+
+/// Returns true if lb is the program under test. Otherwise marks the current test as skipped.
+pub(crate) fn needs_lb() -> bool {
+    if !is_lb() {
+        lb_harness::skip::because("applies to lb only");
+    }
+    is_lb()
 }
 
 /// How the program names itself in messages about its start.

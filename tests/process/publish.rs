@@ -1,13 +1,13 @@
 //! Backends that commands keep rules from choosing.
 
-use crate::program::{LIMIT, Place, is_lb};
-use crate::reload::{body, command};
+use crate::process::program::{LIMIT, Place, needs_lb};
+use crate::process::reload::{body, command};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
 fn rules_pass_over_what_is_not_published() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();

@@ -1,6 +1,6 @@
 //! Names of servers: what the program asks name servers, and what it makes of their answers.
 
-use crate::program::{LIMIT, Place, Running};
+use crate::process::program::{LIMIT, Place, Running};
 use lb_harness::{NameServer, Say, Syslog, eventually};
 use std::io::{Read, Write};
 use std::net::{IpAddr, TcpStream};

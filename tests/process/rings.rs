@@ -1,7 +1,7 @@
 //! Rings whose section has servers: each gets every line, also those from before it could be reached.
 
-use crate::program::{LIMIT, Place};
-use crate::reload::{body, command};
+use crate::process::program::{LIMIT, Place};
+use crate::process::reload::{body, command};
 use lb_harness::{eventually, loopback};
 use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -102,7 +102,7 @@ fn each_server_gets_each_line_as_its_protocol_says() {
 
 #[test]
 fn a_reload_keeps_the_connections_of_what_stays() {
-    if !crate::program::is_lb() {
+    if !crate::process::program::needs_lb() {
         return;
     }
     let place = Place::new();

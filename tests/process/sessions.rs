@@ -1,7 +1,7 @@
 //! What operators see of running sessions, and how they end them.
 
-use crate::program::{End, LIMIT, Place, Running, is_lb};
-use crate::reload::command;
+use crate::process::program::{End, LIMIT, Place, Running, is_lb, needs_lb};
+use crate::process::reload::command;
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
 use std::io::{ErrorKind, Read, Write};
@@ -236,7 +236,7 @@ fn an_operators_own_session_ends_too() {
 
 #[test]
 fn threads_and_descriptors_are_shown() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let scene = Scene::new(2);
@@ -253,7 +253,7 @@ fn threads_and_descriptors_are_shown() {
 
 #[test]
 fn a_server_is_waited_for_until_it_can_be_deleted() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let scene = Scene::new(1);

@@ -1,7 +1,7 @@
 //! A `stats socket` and clients that mean no good: whatever they send, each gets an answer or an end, and nobody else notices.
 
-use crate::program::{LIMIT, Place, Running, is_lb};
-use crate::reload::{body, command};
+use crate::process::program::{LIMIT, Place, Running, is_lb};
+use crate::process::reload::{body, command};
 use lb_harness::eventually;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -196,7 +196,6 @@ fn clients_that_say_nothing_are_ended() {
     // One that says the beginning of a line is no better.
     let mut socket = connect(&place);
     socket.write_all(b"show in").unwrap();
-    std::thread::sleep(Duration::from_millis(10));
     let mut answer = Vec::new();
     assert!(socket.read_to_end(&mut answer).is_ok());
 }

@@ -1,13 +1,13 @@
 //! Counters that a process leaves in a file for the next one.
 
-use crate::program::{LIMIT, Place, is_lb};
-use crate::reload::{body, command};
+use crate::process::program::{LIMIT, Place, needs_lb};
+use crate::process::reload::{body, command};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
 #[test]
 fn the_next_process_goes_on_counting() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();

@@ -1,7 +1,7 @@
 //! Stick tables outlive reloads, and go from process to process.
 
-use crate::program::{End, LIMIT, Place};
-use crate::reload::{DEFAULTS, change_to, cli, start_master};
+use crate::process::program::{End, LIMIT, Place};
+use crate::process::reload::{DEFAULTS, change_to, cli, start_master};
 use lb_harness::{eventually, loopback};
 
 fn entry(place: &Place, key: &str) -> String {
@@ -15,7 +15,7 @@ fn entry(place: &Place, key: &str) -> String {
 
 #[test]
 fn entries_outlive_reloads() {
-    if !crate::program::is_lb() {
+    if !crate::process::program::needs_lb() {
         return;
     }
     let place = Place::new();

@@ -1,6 +1,6 @@
 //! `nbthread`, `cpu-map`: threads and their sockets.
 
-use crate::program::{LIMIT, Place, Running};
+use crate::process::program::{LIMIT, Place, Running};
 use lb_harness::eventually;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -13,7 +13,9 @@ fn start(place: &Place, global: &str) -> Running {
 /// Status fields of each thread.
 fn tasks(pid: i32) -> Vec<BTreeMap<String, String>> {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
-    tasks.map(|task| crate::program::status(task.file_name().to_str().unwrap().parse().unwrap())).collect()
+    tasks
+        .map(|task| crate::process::program::status(task.file_name().to_str().unwrap().parse().unwrap()))
+        .collect()
 }
 
 /// Inodes of the process's sockets that listen on the place's address.
@@ -37,7 +39,7 @@ fn listeners(place: &Place, pid: i32) -> BTreeSet<u64> {
 
 #[test]
 fn each_thread_has_a_socket_of_its_own() {
-    if !crate::program::is_lb() {
+    if !crate::process::program::needs_lb() {
         return; // haproxy has one per thread group
     }
     for count in [1, 2, 8] {

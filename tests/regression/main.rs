@@ -14,7 +14,8 @@ use lb_harness::vtest::{self, Outcome, Vtest};
 use lb_harness::{debian, oracle};
 use ratchet::Ratchet;
 
-/// How often a listed test may run again before its failure counts: some of them race.
+/// Further attempts for a listed test. The tests are HAProxy's and run unchanged, and some of them assume an order
+/// of events between threads that nothing guarantees.
 const RERUNS: usize = 3;
 
 /// For one test; HAProxy's own script gives 10 s to a machine that does nothing else.
@@ -36,15 +37,6 @@ fn main() -> ExitCode {
             return ExitCode::from(2);
         }
     };
-    if options.list {
-        return ExitCode::SUCCESS;
-    }
-    if !options.run && !debian::demanded() {
-        println!(
-            "regression: skipped; HAProxy's tests are run by: cargo test --release --test regression -- --run"
-        );
-        return ExitCode::SUCCESS;
-    }
     match run(&options) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -57,8 +49,16 @@ fn main() -> ExitCode {
 
 /// Runs the wanted tests and prints what came of them. False when a listed one failed.
 fn run(options: &Options) -> io::Result<bool> {
-    let [program] = debian::find_all([debian::VTEST]).map_err(io::Error::other)?;
-    let lb = PathBuf::from(env!("CARGO_BIN_EXE_lb"));
+    let ratchet = Ratchet::read()?;
+    if options.only_ignored {
+        return Ok(true);
+    }
+    if options.list {
+        ratchet.names().filter(|name| options.wants(name)).for_each(|name| println!("{name}: test"));
+        return Ok(true);
+    }
+    let Some(program) = debian::VTEST.require() else { return Ok(true) };
+    let lb = PathBuf::from(lb_harness::program_under_test(env!("CARGO_BIN_EXE_lb")));
     let runner = Vtest {
         program,
         proxy: options.program.clone().unwrap_or(lb),
@@ -72,7 +72,8 @@ fn run(options: &Options) -> io::Result<bool> {
 
     let mut outcomes = Outcomes::new();
     let mut applicable = Vec::new();
-    for name in vtest::files_below(&runner.folder)?.into_iter().filter(|name| options.wants(name)) {
+    let is_wanted = |name: &String| options.wants(name) && (options.run || ratchet.holds(name));
+    for name in vtest::files_below(&runner.folder)?.into_iter().filter(is_wanted) {
         let text = String::from_utf8_lossy(&fs::read(runner.folder.join(&name))?).into_owned();
         match Requirements::parse(&text).skip_reason(&build) {
             Some(reason) => {
@@ -81,7 +82,6 @@ fn run(options: &Options) -> io::Result<bool> {
             None => applicable.push(name),
         }
     }
-    let ratchet = Ratchet::read()?;
     // Those that are not listed mostly wait for a program that refused its file: many of them go at once.
     let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.holds(name));
     let jobs = options.jobs.unwrap_or(2);
@@ -96,8 +96,13 @@ fn run(options: &Options) -> io::Result<bool> {
         println!("\n{}", suite::report(&outcomes));
         return Ok(true);
     }
-    for name in ratchet.lost(&outcomes, |name| options.wants(name)) {
-        rerun(&runner, &name, &mut outcomes)?;
+    for name in ratchet.names() {
+        for _ in 0..RERUNS {
+            if let Some(outcome @ Outcome::Failed(_)) = outcomes.get_mut(name) {
+                println!("running {name} again after {outcome:?}");
+                *outcome = runner.run(name)?;
+            }
+        }
     }
     println!("\n{}", suite::report(&outcomes));
     for (name, outcome) in &outcomes {
@@ -111,16 +116,9 @@ fn run(options: &Options) -> io::Result<bool> {
     }
     let lost = ratchet.lost(&outcomes, |name| options.wants(name));
     lost.iter().for_each(|name| println!("REGRESSED: {name}"));
-    Ok(lost.is_empty())
-}
-
-/// Gives a listed test that failed more tries, alone.
-fn rerun(runner: &Vtest, name: &str, outcomes: &mut Outcomes) -> io::Result<()> {
-    for _ in 0..RERUNS {
-        if !matches!(outcomes.get(name), Some(Outcome::Failed(_))) {
-            break;
-        }
-        outcomes.insert(name.into(), runner.run(name)?);
+    if lost.is_empty() {
+        outcomes.retain(|name, _| ratchet.holds(name));
+        suite::print_result(&outcomes);
     }
-    Ok(())
+    Ok(lost.is_empty())
 }

@@ -25,6 +25,11 @@ impl Ratchet {
         Ok(Ratchet(names.map(str::to_owned).collect()))
     }
 
+    /// Returns the names of the tests that must pass.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &String> {
+        self.0.iter()
+    }
+
     /// Whether the test must pass.
     pub(crate) fn holds(&self, name: &str) -> bool {
         self.0.contains(name)

@@ -1,7 +1,7 @@
 //! Listening sockets that go from one process to the next under load, from and to lb and haproxy: what clients see.
 
-use crate::load::{Load, Outcome, Pace};
-use crate::site::PATIENCE;
+use crate::reloads::load::{Load, Outcome, Pace};
+use crate::reloads::site::PATIENCE;
 use lb_harness::{Answering, Launch, Proxy, debian, loopback};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -70,11 +70,8 @@ fn hand_over(programs: [&Path; 2], rounds: usize, rate: usize, patient: bool, ma
 
 /// Each way, with the option and without.
 fn judge(rounds: usize, rate: usize) {
-    let lb = PathBuf::from(env!("CARGO_BIN_EXE_lb"));
-    let Some(haproxy) = debian::HAPROXY.find() else {
-        assert!(!debian::demanded(), "haproxy is not installed");
-        return println!("haproxy is not installed: nothing to hand over from");
-    };
+    let lb = PathBuf::from(crate::lb());
+    let Some(haproxy) = debian::HAPROXY.require() else { return };
     let (lb, haproxy) = (lb.as_path(), haproxy.as_path());
     let races = |outcome: &Outcome| outcome.failures.iter().filter(|failure| failure.kept).count();
     let theirs = races(&hand_over([haproxy, haproxy], rounds, rate, false, false));
@@ -107,7 +104,7 @@ fn judge(rounds: usize, rate: usize) {
 
 #[test]
 fn no_request_is_lost_that_need_not_be() {
-    let lb = Path::new(env!("CARGO_BIN_EXE_lb"));
+    let lb = Path::new(crate::lb());
     for master in [false, true] {
         let outcome = hand_over([lb, lb], 1, 400, true, master);
         assert!(outcome.failures.is_empty(), "{:?}", outcome.failures);

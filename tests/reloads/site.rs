@@ -38,7 +38,7 @@ impl Site {
         fs::write(folder.path().join("map"), "a 1\n").unwrap();
         let file = folder.path().join("lb.cfg");
         fs::write(&file, text(folder.path(), front, more, server, backends, 0)).unwrap();
-        let launch = Launch::server(env!("CARGO_BIN_EXE_lb"));
+        let launch = Launch::server(crate::lb());
         let launch = if frugal { launch.env("MIMALLOC_PURGE_DELAY", "0") } else { launch };
         let proxy = launch
             .arg("-W")

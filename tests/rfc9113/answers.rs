@@ -1,6 +1,6 @@
 //! What a server must not do: by RFC 9113 its answers are no answers.
 
-use crate::frame::{
+use crate::rfc9113::frame::{
     CONTINUATION, DATA, ENDS, GOAWAY, HEADERS, PING, PUSH_PROMISE, RST_STREAM, SETTINGS, WHOLE, code, fields,
     frame, next,
 };

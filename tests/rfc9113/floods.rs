@@ -1,7 +1,9 @@
 //! Clients that want work done and nothing else: frames in great number, and answers that they do not take.
 
-use crate::frame::{DATA, ENDS, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS, WHOLE, fields, frame};
-use crate::play::Stage;
+use crate::rfc9113::frame::{
+    DATA, ENDS, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS, WHOLE, fields, frame,
+};
+use crate::rfc9113::play::Stage;
 use std::io;
 use std::path::Path;
 

@@ -1,6 +1,6 @@
 //! A proxy that answers requests, and clients that break rules: what becomes of each.
 
-use crate::frame::{
+use crate::rfc9113::frame::{
     ENDS, GOAWAY, HEADERS, PING, PREFACE, RST_STREAM, SETTINGS, WHOLE, code, fields, frame, next, status,
 };
 use lb_harness::{Launch, Proxy, eventually, loopback};

@@ -1,6 +1,6 @@
 //! What a client must not do, and what it may, by the sections of RFC 9113.
 
-use crate::frame::{
+use crate::rfc9113::frame::{
     ACK, CONTINUATION, DATA, ENDS, GOAWAY, HEADERS, PADDED, PING, PRIORITIZED, PRIORITY, PUSH_PROMISE,
     RST_STREAM, SETTINGS, WHOLE, WINDOW_UPDATE, field, fields, frame, length,
 };

@@ -1,7 +1,7 @@
 //! Health checks of a real service: what lb finds out is what haproxy finds out, and that it has ended is noticed.
 
-use crate::service::Service;
-use crate::{Done, PATIENCE};
+use crate::services::service::Service;
+use crate::services::{Done, PATIENCE};
 use lb_harness::{Launch, Proxy, Syslog, debian, loopback};
 use std::error::Error;
 use std::fmt::Write as _;
@@ -41,10 +41,10 @@ fn verdicts(lines: &[String], count: usize) -> Vec<Option<String>> {
 /// Checks a service with haproxy, where it is installed, and with lb: both find out the same, and what the cases say.
 /// Then the service ends: lb notices.
 pub(crate) fn judge(service: Service, at: SocketAddr, cases: &[Case<'_>]) -> Done {
-    let lb = Path::new(env!("CARGO_BIN_EXE_lb"));
+    let lb = Path::new(crate::lb());
     let all = |lines: &[String]| verdicts(lines, cases.len()).iter().all(Option::is_some);
     let mut found = Vec::new();
-    for program in debian::HAPROXY.find().as_deref().into_iter().chain([lb]) {
+    for program in debian::HAPROXY.require().as_deref().into_iter().chain([lb]) {
         let (_proxy, syslog) = watch(program, at, cases)?;
         assert!(syslog.wait_for(all, PATIENCE), "{}: {:#?}", program.display(), syslog.lines());
         let seen = verdicts(&syslog.lines(), cases.len());

@@ -1,5 +1,5 @@
-use crate::service::{self, Service};
-use crate::{Done, PATIENCE, absent, checked, output, relay};
+use crate::services::service::{self, Service};
+use crate::services::{Done, PATIENCE, checked, output, relay};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -12,9 +12,8 @@ const CLIENT: Tool = Tool { program: "mariadb", package: "mariadb-server" };
 
 #[test]
 fn mariadb() -> Done {
-    let (server, install, client) = match debian::find_all([SERVER, INSTALL, CLIENT]) {
-        Ok([server, install, client]) => (server, install, client),
-        Err(missing) => return absent(missing),
+    let Some([server, install, client]) = debian::require_all([SERVER, INSTALL, CLIENT]) else {
+        return Ok(());
     };
     let folder = tempfile::Builder::new().prefix("lb-my-").tempdir()?;
     let user = service::user("mysql")?;

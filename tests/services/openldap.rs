@@ -1,5 +1,5 @@
-use crate::service::Service;
-use crate::{Done, PATIENCE, absent, checked};
+use crate::services::service::Service;
+use crate::services::{Done, PATIENCE, checked};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -11,10 +11,7 @@ const SLAPD: Tool = Tool { program: "slapd", package: "slapd" };
 
 #[test]
 fn openldap() -> Done {
-    let slapd = match debian::find_all([SLAPD]) {
-        Ok([slapd]) => slapd,
-        Err(missing) => return absent(missing),
-    };
+    let Some([slapd]) = debian::require_all([SLAPD]) else { return Ok(()) };
     let folder = tempfile::Builder::new().prefix("lb-ldap-").tempdir()?;
     let (config, at) = (folder.path().join("slapd.conf"), loopback::free_port()?);
     // A directory without entries: binding to it is all that a check does.

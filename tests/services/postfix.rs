@@ -1,9 +1,9 @@
-use crate::service::Service;
-use crate::{Done, PATIENCE, absent, checked, relay};
-use lb_harness::debian::{self, Tool};
+use crate::services::service::Service;
+use crate::services::{Done, PATIENCE, checked, relay};
+use lb_harness::debian::Tool;
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
-use nix::unistd::{User, geteuid};
+use nix::unistd::User;
 use std::error::Error;
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
@@ -67,11 +67,9 @@ fn talk(to: SocketAddr, commands: &[&str]) -> Result<Vec<String>, Box<dyn Error>
 
 #[test]
 fn postfix() -> Done {
-    if let Err(missing) = debian::find_all([POSTFIX]) {
-        return absent(missing);
-    }
-    if !geteuid().is_root() {
-        return absent("Postfix's master runs as root only".into());
+    // Postfix's master process runs only as root.
+    if POSTFIX.require().is_none() || !lb_harness::skip::unless_root() {
+        return Ok(());
     }
     let folder = tempfile::Builder::new().prefix("lb-smtp-").tempdir()?;
     let at = loopback::free_port()?;

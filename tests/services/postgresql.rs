@@ -1,5 +1,5 @@
-use crate::service::{self, Service};
-use crate::{Done, PATIENCE, absent, checked, output, relay};
+use crate::services::service::{self, Service};
+use crate::services::{Done, PATIENCE, absent, checked, output, relay};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -18,10 +18,7 @@ fn postgres_folder() -> Option<PathBuf> {
 
 #[test]
 fn postgresql() -> Done {
-    let psql = match debian::find_all([PSQL]) {
-        Ok([psql]) => psql,
-        Err(missing) => return absent(missing),
-    };
+    let Some([psql]) = debian::require_all([PSQL]) else { return Ok(()) };
     let Some(programs) = postgres_folder() else {
         return absent("not installed: initdb (apt-get install postgresql)".into());
     };

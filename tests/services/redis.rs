@@ -1,5 +1,5 @@
-use crate::service::Service;
-use crate::{Done, PATIENCE, absent, checked, output, relay};
+use crate::services::service::Service;
+use crate::services::{Done, PATIENCE, checked, output, relay};
 use lb_harness::debian::{self, Tool};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
@@ -11,10 +11,7 @@ const REDIS_CLI: Tool = Tool { program: "redis-cli", package: "redis-server" };
 
 #[test]
 fn redis() -> Done {
-    let (server, cli) = match debian::find_all([REDIS, REDIS_CLI]) {
-        Ok([server, cli]) => (server, cli),
-        Err(missing) => return absent(missing),
-    };
+    let Some([server, cli]) = debian::require_all([REDIS, REDIS_CLI]) else { return Ok(()) };
     let folder = tempfile::Builder::new().prefix("lb-redis-").tempdir()?;
     let (at, socket) = (loopback::free_port()?, folder.path().join("redis.sock"));
     let child = Command::new(server)

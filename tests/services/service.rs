@@ -1,6 +1,6 @@
 //! A service that a test starts, in a folder of its own.
 
-use crate::PATIENCE;
+use crate::services::PATIENCE;
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, User, geteuid};

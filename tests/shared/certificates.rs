@@ -1,9 +1,9 @@
 //! Certificates and tickets, which nodes have alike without a log.
 
-use crate::acme;
-use crate::authority::Authority;
-use crate::client::Client;
-use crate::trio::{ALL, LIMIT, Trio};
+use crate::shared::trio::{ALL, LIMIT, Trio};
+use crate::tls::acme::server as acme;
+use crate::tls::authority::Authority;
+use crate::tls::client::Client;
 use lb_harness::{ask, eventually, loopback};
 use std::net::SocketAddr;
 use std::path::Path;

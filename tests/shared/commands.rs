@@ -1,6 +1,6 @@
 //! Each command, said to each node in turn as tools do.
 
-use crate::trio::{ALL, LIMIT, Trio, said};
+use crate::shared::trio::{ALL, LIMIT, Trio, said};
 use lb_harness::eventually;
 
 /// Says a command to all nodes in turn: each answers this.

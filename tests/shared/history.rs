@@ -1,7 +1,7 @@
 //! Clients of all nodes at once, while leaders are killed and come back: each key of a map is a register.
 
-use crate::linear::{Act, Operation, is_linearizable};
-use crate::trio::{ALL, Trio, said};
+use crate::shared::linear::{Act, Operation, is_linearizable};
+use crate::shared::trio::{ALL, Trio, said};
 use std::os::unix::net::UnixStream;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,6 +1,6 @@
 //! How long a command takes with three nodes, by way of the leader and of a follower (`just latency`).
 
-use crate::trio::{ALL, Trio};
+use crate::shared::trio::{ALL, Trio};
 use std::time::{Duration, Instant};
 
 const COMMANDS: usize = 1000;

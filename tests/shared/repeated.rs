@@ -1,6 +1,6 @@
 //! A tool that says a thousand commands to all nodes, while one of them is killed and comes back.
 
-use crate::trio::{ALL, LIMIT, Trio};
+use crate::shared::trio::{ALL, LIMIT, Trio};
 use lb_harness::eventually;
 use std::collections::BTreeMap;
 

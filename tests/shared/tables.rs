@@ -1,6 +1,6 @@
 //! A stick table in which all nodes count.
 
-use crate::trio::{ALL, LIMIT, Trio};
+use crate::shared::trio::{ALL, LIMIT, Trio};
 use lb_harness::{ask, eventually};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::TcpStream;

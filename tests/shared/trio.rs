@@ -130,7 +130,7 @@ impl Trio {
     }
 
     pub(crate) fn start_node(&mut self, index: usize) {
-        let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&self.config(index));
+        let launch = Launch::new(crate::lb()).config(&self.config(index));
         self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
     }
 

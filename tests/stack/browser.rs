@@ -1,10 +1,10 @@
 //! The page in a browser: headless Chromium, driven by chromedriver (the W3C's WebDriver protocol).
 
-use crate::demo::{Demo, LIMIT, proxies};
+use crate::stack::demo::{Demo, LIMIT, proxy};
 use base64::Engine as _;
 use lb_harness::{Launch, Proxy, ask, debian, eventually};
 use serde_json::{Value, json};
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -21,13 +21,10 @@ struct Browser {
 impl Browser {
     /// Nothing when it is not installed.
     fn start() -> Option<Self> {
-        let [chromium, chromedriver] = debian::find_all([debian::CHROMIUM, debian::CHROMEDRIVER])
-            .inspect_err(|missing| {
-                assert!(!debian::demanded(), "{missing}");
-                eprintln!("skipped: {missing}");
-            })
-            .ok()?;
-        let driver = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap();
+        let [chromium, chromedriver] = debian::require_all([debian::CHROMIUM, debian::CHROMEDRIVER])?;
+        // chromedriver listens on 127.0.0.1 only.
+        let driver =
+            SocketAddr::from((Ipv4Addr::LOCALHOST, lb_harness::loopback::free_port().unwrap().port()));
         let profile = tempfile::tempdir().unwrap();
         let program =
             Launch::server(chromedriver).arg(format!("--port={}", driver.port())).listening_on(driver);
@@ -102,7 +99,7 @@ impl Drop for Browser {
 #[test]
 fn notes_are_made_listed_and_deleted_by_clicks() {
     let Some(browser) = Browser::start() else { return };
-    let Some(demo) = Demo::start(&proxies()[0]) else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
     let site = demo.address("SITE");
     browser.command("POST", "/url", &json!({"url": format!("http://{site}/")}));
     let titles = || browser.texts("#notes h2");
@@ -147,7 +144,7 @@ fn notes_are_made_listed_and_deleted_by_clicks() {
 #[test]
 fn the_statistics_page_fits_a_laptop_and_tells_states_on_a_phone() {
     let Some(browser) = Browser::start() else { return };
-    let Some(demo) = Demo::start(&proxies()[0]) else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
     browser.command("POST", "/url", &json!({"url": format!("http://{}/stats", demo.address("ADMIN"))}));
     let ask = |script: &str| browser.command("POST", "/execute/sync", &json!({"script": script, "args": []}));
     let size = |width: u32| browser.command("POST", "/window/rect", &json!({"width": width, "height": 900}));

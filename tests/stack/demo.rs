@@ -1,6 +1,6 @@
 //! The demo as a child: `lb-example-demo`, which starts all the others.
 
-use lb_harness::{Launch, Proxy, debian, eventually};
+use lb_harness::{Launch, Proxy, debian, eventually, loopback::Network, skip};
 use nix::sys::signal::Signal;
 use openssl::ssl::{SslConnector, SslMethod};
 use std::collections::HashMap;
@@ -12,26 +12,25 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tempfile::TempDir;
 
 /// No wait is longer.
 pub const LIMIT: Duration = Duration::from_secs(40);
 
-/// lb, and haproxy where it is installed; or the only one that `STACK_TEST_PROGRAM` names.
-pub fn proxies() -> Vec<PathBuf> {
-    if let Some(program) = std::env::var_os("STACK_TEST_PROGRAM") {
-        return vec![program.into()];
-    }
-    let lb = PathBuf::from(env!("CARGO_BIN_EXE_lb"));
-    let haproxy = debian::find_all([debian::HAPROXY]);
-    let haproxy = haproxy.inspect_err(|missing| assert!(!debian::demanded(), "{missing}"));
-    [lb].into_iter().chain(haproxy.ok().into_iter().flatten()).collect()
+/// Returns the program under test: lb, or the one that `STACK_TEST_PROGRAM` names.
+pub fn proxy() -> PathBuf {
+    std::env::var_os("STACK_TEST_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into()).into()
 }
 
-/// One demo at a time: another one would take the ports of a tier that is down.
-static ONE: Mutex<()> = Mutex::new(());
+/// Returns [`proxy`] and, unless `STACK_TEST_PROGRAM` is set, HAProxy.
+pub fn proxies() -> Vec<PathBuf> {
+    let lb = proxy();
+    if std::env::var_os("STACK_TEST_PROGRAM").is_some() {
+        return vec![lb];
+    }
+    [lb].into_iter().chain(debian::HAPROXY.require()).collect()
+}
 
 /// The running demo.
 pub struct Demo {
@@ -39,7 +38,6 @@ pub struct Demo {
     executable: PathBuf,
     data: TempDir,
     addresses: HashMap<String, SocketAddr>,
-    _only: MutexGuard<'static, ()>,
 }
 
 impl Demo {
@@ -53,16 +51,15 @@ impl Demo {
         let executable = Path::new(env!("CARGO_BIN_EXE_lb")).with_file_name("lb-example-demo");
         for program in ["demo", "db", "postgres", "app", "web"] {
             if !executable.with_file_name(format!("lb-example-{program}")).is_file() {
-                assert!(!debian::demanded(), "lb-example-{program} is not built");
-                eprintln!("skipped: lb-example-{program} is not built (cargo test --workspace builds it)");
+                skip::missing_tool(format_args!("lb-example-{program} is not built (./tests/run builds it)"));
                 return None;
             }
         }
-        let only = ONE.lock().unwrap_or_else(PoisonError::into_inner);
         let data = tempfile::Builder::new().prefix("lb-demo-").tempdir().unwrap();
         // PostgreSQL runs as another user when this is root, who must reach its folder.
         fs::set_permissions(data.path(), fs::Permissions::from_mode(0o711)).unwrap();
         let mut launch = Launch::server(&executable).arg("--restart-after").arg("1");
+        launch = launch.arg("--network").arg(Network::reserve().unwrap().host(0).to_string());
         // lb is what it starts by itself: three of them.
         if proxy != Path::new(env!("CARGO_BIN_EXE_lb")) {
             launch = launch.arg("--proxy").arg(proxy);
@@ -79,7 +76,7 @@ impl Demo {
             (name.to_owned(), value.parse().unwrap())
         };
         let addresses = addresses.lines().map(pair).collect();
-        Some(Self { program, executable, data, addresses, _only: only })
+        Some(Self { program, executable, data, addresses })
     }
 
     pub fn address(&self, name: &str) -> SocketAddr {

@@ -1,6 +1,6 @@
 //! Clients that write, and remember what was acknowledged.
 
-use crate::demo::Demo;
+use crate::stack::demo::Demo;
 use lb_harness::ask;
 use serde_json::Value;
 use std::net::SocketAddr;

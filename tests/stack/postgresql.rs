@@ -1,17 +1,15 @@
 //! `./examples/run --postgres`: a primary and a standby, and the way of writes between them.
 
-use crate::demo::{Demo, LIMIT, proxies};
-use crate::notes;
-use lb_harness::{debian, eventually};
+use crate::stack::demo::{Demo, LIMIT, proxies};
+use crate::stack::notes;
+use lb_harness::{eventually, skip};
 use std::path::Path;
 
 /// Each dies once while it is the primary.
 #[test]
 fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
     if !Path::new("/usr/lib/postgresql").is_dir() {
-        assert!(!debian::demanded(), "not installed: postgres (apt-get install postgresql)");
-        println!("skipped: not installed: postgres (apt-get install postgresql)");
-        return;
+        return skip::missing_tool("not installed: postgres (apt-get install postgresql)");
     }
     for proxy in proxies() {
         let Some(demo) = Demo::start_with(&proxy, &["--postgres"]) else { return };

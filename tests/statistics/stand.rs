@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -33,6 +34,8 @@ pub(crate) struct Stand {
     front: SocketAddr,
     refusing: SocketAddr,
     tcp: SocketAddr,
+    /// Passed by the client and the server of `/slow` when the request has arrived, and again when the client has left.
+    slow: Arc<Barrier>,
     _proxy: Proxy,
 }
 
@@ -41,7 +44,8 @@ impl Stand {
         let folder = tempfile::Builder::new().prefix("lbs").tempdir().unwrap();
         let ports = || loopback::free_port().unwrap();
         let (front, refusing, tcp, closed) = (ports(), ports(), ports(), ports());
-        let server = serve();
+        let slow = Arc::new(Barrier::new(2));
+        let server = serve(Arc::clone(&slow));
         let cli = folder.path().join("cli");
         let config = format!(
             "global\n nbthread 1\n maxconn 2000\n stats socket {cli} level admin\n\
@@ -65,7 +69,7 @@ impl Stand {
         );
         let proxy =
             Launch::new(program).config(&config).listening_on(front).listening_on(tcp).start().unwrap();
-        let stand = Self { folder, front, refusing, tcp, _proxy: proxy };
+        let stand = Self { folder, front, refusing, tcp, slow, _proxy: proxy };
         let down = || stand.columns().get("be/s4").is_some_and(|row| row["status"].starts_with("DOWN"));
         assert!(eventually(LIMIT, down), "no check came");
         stand
@@ -98,8 +102,9 @@ impl Stand {
             // Gone before the answer.
             let mut hasty = TcpStream::connect(self.front).unwrap();
             hasty.write_all(b"GET /slow HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
-            std::thread::sleep(Duration::from_millis(50));
+            self.slow.wait();
             drop(hasty);
+            self.slow.wait();
         }
         let busy = || self.columns().values().any(|row| row["scur"] != "0" && row["pxname"] != "GLOBAL");
         assert!(eventually(LIMIT, || !busy()), "sessions do not end");
@@ -186,18 +191,19 @@ impl Client {
 }
 
 /// A server whose answer is in the path.
-fn serve() -> SocketAddr {
+fn serve(slow: Arc<Barrier>) -> SocketAddr {
     let listener = TcpListener::bind(SocketAddr::new(loopback::own_address(), 0)).unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            std::thread::spawn(move || answer_all(stream));
+            let slow = Arc::clone(&slow);
+            std::thread::spawn(move || answer_all(stream, &slow));
         }
     });
     address
 }
 
-fn answer_all(mut stream: TcpStream) -> io::Result<()> {
+fn answer_all(mut stream: TcpStream, slow: &Barrier) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let (mut bytes, mut buffer) = (Vec::new(), [0; 4096]);
     loop {
@@ -229,7 +235,10 @@ fn answer_all(mut stream: TcpStream) -> io::Result<()> {
                 _ => (b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok", false),
             };
             if path == "/slow" {
-                std::thread::sleep(Duration::from_millis(300));
+                slow.wait();
+                slow.wait();
+                // The proxy reports no event when it sees the client's FIN, so leave it time to.
+                std::thread::sleep(Duration::from_millis(250));
             }
             stream.write_all(answer)?;
             if ends || head.starts_with("get / http/1.0") {

@@ -20,8 +20,7 @@ pub(crate) struct Site {
 
 impl Site {
     pub(crate) fn new() -> Self {
-        let program =
-            std::env::var_os("LB_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into()).into();
+        let program = crate::lb().into();
         let at = [(); 4].map(|()| loopback::free_port().unwrap());
         Self { proxy: None, directory: tempfile::tempdir().unwrap(), program, at }
     }

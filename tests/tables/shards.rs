@@ -39,8 +39,8 @@ fn keys(proxy: &Proxy) -> Vec<(String, String)> {
 
 #[test]
 fn each_peer_is_told_its_shard() {
-    let lb = Path::new(env!("CARGO_BIN_EXE_lb"));
-    let haproxy = debian::HAPROXY.find();
+    let lb = Path::new(crate::lb());
+    let haproxy = debian::HAPROXY.require();
     let other = haproxy.as_deref().unwrap_or(lb);
     for programs in [[lb, other, lb], [other, lb, other]] {
         let peers = [(); 3].map(|()| loopback::free_port().unwrap());

@@ -1,6 +1,6 @@
 //! A program with the tables, which does what it is told.
 
-use crate::invent::{ACTIONS, Step, TABLES};
+use crate::tables::invent::{ACTIONS, Step, TABLES};
 use lb_harness::{Launch, Proxy, command, eventually, loopback};
 use std::fmt::Write as _;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};

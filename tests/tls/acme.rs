@@ -1,6 +1,6 @@
 //! Certificates from an ACME server.
 
-mod server;
+pub(crate) mod server;
 
 use super::certificates::commanded;
 use super::{DEFAULTS, Done, PATIENCE, named};
@@ -107,7 +107,7 @@ fn a_certificate_comes_from_an_authority_by_itself() -> Done {
         socket.display(),
         site(folder.path(), of_server, http, at, "")
     );
-    let mut proxy = Launch::server(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(at).start()?;
+    let mut proxy = Launch::server(crate::lb()).config(&config).listening_on(at).start()?;
     let issuer = || issuer(at);
     assert!(
         eventually(PATIENCE, || issuer().is_ok_and(|name| name == "ca")),

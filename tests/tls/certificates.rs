@@ -21,7 +21,7 @@ pub(crate) fn commanded(
     let socket = folder.join("lb.sock");
     let config =
         format!("global\n stats socket {} level admin\n{global}{DEFAULTS}{sections}", socket.display());
-    let proxy = Launch::server(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(at).start()?;
+    let proxy = Launch::server(crate::lb()).config(&config).listening_on(at).start()?;
     Ok((proxy, socket))
 }
 

@@ -1,7 +1,7 @@
 //! Servers of rings that get their lines over TLS.
 
-use crate::authority::Authority;
-use crate::{CLOSING, Done, PATIENCE, start};
+use crate::tls::authority::Authority;
+use crate::tls::{CLOSING, Done, PATIENCE, start};
 use lb_harness::loopback;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{TcpListener, TcpStream};

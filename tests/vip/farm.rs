@@ -1,10 +1,10 @@
 //! Servers behind the nodes, on wires of their own: what clients of the address see when a prober loses sight of its servers, and
 //! when a server is killed or vanishes; beside haproxy, which checks for itself.
 
-use crate::load::{CLIENTS, EACH, Load};
-use crate::outages::setting;
-use crate::site::{A_WHILE, LIMIT, Mover, Site};
-use crate::world::{VIP, World};
+use crate::vip::load::{CLIENTS, EACH, Load};
+use crate::vip::outages::setting;
+use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
+use crate::vip::world::{VIP, World};
 use lb_harness::{debian, eventually, glance};
 use std::fs;
 use std::net::SocketAddr;
@@ -81,7 +81,7 @@ impl Farm {
              http-request return status 200 content-type text/plain string s{number}\n"
         );
         fs::write(&path, config).unwrap();
-        Running::start(&self.namespace, env!("CARGO_BIN_EXE_lb"), &["-f", &path.display().to_string()])
+        Running::start(&self.namespace, crate::lb(), &["-f", &path.display().to_string()])
     }
 
     fn strike(&mut self, blow: Blow, server: usize) {
@@ -208,11 +208,7 @@ fn more_within(time: Duration) -> usize {
 
 /// None where there is no haproxy.
 fn haproxy(world: &World) -> Option<Running> {
-    let Some(program) = debian::HAPROXY.find() else {
-        assert!(!debian::demanded(), "haproxy is missing");
-        println!("haproxy is missing: nothing to compare with");
-        return None;
-    };
+    let program = debian::HAPROXY.require()?;
     let path = world.path("haproxy.cfg");
     let config = concat!(
         "global\n nbthread 1\ndefaults\n mode http\n timeout client 5s\n timeout connect 5s\n timeout server 5s\n\

@@ -1,7 +1,7 @@
 //! What befalls a holder.
 
-use crate::freezer::Freezer;
-use crate::site::Site;
+use crate::vip::freezer::Freezer;
+use crate::vip::site::Site;
 use nix::sys::signal::Signal;
 use std::thread::sleep;
 use std::time::Duration;

@@ -1,8 +1,8 @@
 //! A link that comes and goes.
 
-use crate::margin::Counts;
-use crate::outages::setting;
-use crate::site::{Mover, Site};
+use crate::vip::margin::Counts;
+use crate::vip::outages::setting;
+use crate::vip::site::{Mover, Site};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 

@@ -1,9 +1,9 @@
 //! Two thousand requests a second through the address while its holder is killed.
 
-use crate::client::PATIENCE;
-use crate::outages::setting;
-use crate::site::{A_WHILE, Mover, Site};
-use crate::world::{VIP, World};
+use crate::vip::client::PATIENCE;
+use crate::vip::outages::setting;
+use crate::vip::site::{A_WHILE, Mover, Site};
+use crate::vip::world::{VIP, World};
 use lb_harness::glance;
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! What nodes count of themselves.
 
-use crate::site::Site;
+use crate::vip::site::Site;
 use lb_harness::ask;
 use std::net::SocketAddr;
 

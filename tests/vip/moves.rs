@@ -1,8 +1,8 @@
 //! What planned moves cost those who are connected: many connections that exchange all the time, and one step-down after another.
 
-use crate::outages::setting;
-use crate::site::LIMIT;
-use crate::takeover::{answers, sessions, site_with_sessions};
+use crate::vip::outages::setting;
+use crate::vip::site::LIMIT;
+use crate::vip::takeover::{answers, sessions, site_with_sessions};
 use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;

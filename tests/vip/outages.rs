@@ -1,8 +1,7 @@
 //! How long a client has no answer, and for how long two answer.
 
-use crate::fault::{ALL, Fault};
-use crate::site::{Mover, Site};
-use std::process::Command;
+use crate::vip::fault::{ALL, Fault};
+use crate::vip::site::{Mover, Site};
 use std::time::Duration;
 
 /// Faults of the daily dose.
@@ -53,7 +52,7 @@ fn measure(name: &str, shown: &str, mover: Mover, rounds: usize, faults: &[Fault
     let mut rows = Vec::new();
     for fault in faults {
         if let Some(why) = fault.missing() {
-            eprintln!("skipped: {}: {why}", fault.name());
+            lb_harness::skip::because(format_args!("{}: {why}", fault.name()));
             continue;
         }
         let mut figures = Figures::default();
@@ -125,15 +124,13 @@ fn outages() {
     let rounds_beside = setting("LB_VIP_BESIDE").unwrap_or(rounds.min(5));
     if rounds_beside == 0 {
         eprintln!("keepalived is left out");
-    } else if Command::new("keepalived").arg("-v").output().is_ok() {
+    } else if lb_harness::debian::KEEPALIVED.require().is_some() {
         let faults: Vec<_> = faults.into_iter().filter(|fault| fault.concerns_keepalived()).collect();
         for (name, interval) in [("k", "1"), ("q", "0.1")] {
             let shown = format!("keepalived, advert {interval} s");
             let measured = measure(name, &shown, Mover::Keepalived(interval), rounds_beside, &faults);
             rows.extend(measured.unwrap_or_default());
         }
-    } else {
-        eprintln!("keepalived is not installed");
     }
     println!("{rounds} rounds of lb, {rounds_beside} of keepalived; minimum/median/maximum in ms");
     println!(

@@ -1,9 +1,9 @@
 //! What runs on the hosts: lb as nodes of a cluster, or lb behind keepalived.
 
-use crate::client::{Client, Echo, Seen, ask};
-use crate::fault::Fault;
-use crate::freezer::Freezer;
-use crate::world::{VIP6, World};
+use crate::vip::client::{Client, Echo, Seen, ask};
+use crate::vip::fault::Fault;
+use crate::vip::freezer::Freezer;
+use crate::vip::world::{VIP6, World};
 use lb_harness::{command, insist};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -70,13 +70,13 @@ impl Site {
 
     /// The same in a world that is there.
     pub(crate) fn start_in(world: World, mover: Mover) -> Self {
-        Self::start_with(world, mover, Path::new(env!("CARGO_BIN_EXE_lb")))
+        Self::start_with(world, mover, Path::new(crate::lb()))
     }
 
     fn start_with(world: World, mover: Mover, program: &Path) -> Self {
         let hosts = world.hosts;
         let names = (0..hosts).map(Self::name);
-        let mut keygen = Command::new(env!("CARGO_BIN_EXE_lb"));
+        let mut keygen = Command::new(crate::lb());
         keygen.args(["cluster", "keygen"]).arg(world.path("keys")).args(names).stdout(Stdio::null());
         assert!(keygen.status().unwrap().success());
         let (running, echo) = ((0..hosts).map(|_| Vec::new()).collect(), Echo::start(&world));

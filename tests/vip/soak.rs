@@ -1,9 +1,9 @@
 //! Hours in the life of a cluster, in minutes: faults of all kinds, one on top of the other, under traffic.
 
-use crate::client::Client;
-use crate::fault::{ALL, Fault};
-use crate::outages::setting;
-use crate::site::{A_WHILE, Mover, Site, random};
+use crate::vip::client::Client;
+use crate::vip::fault::{ALL, Fault};
+use crate::vip::outages::setting;
+use crate::vip::site::{A_WHILE, Mover, Site, random};
 use std::collections::HashMap;
 use std::fs;
 use std::path::Path;

@@ -1,8 +1,8 @@
 //! `spread on`: an address that is held without the others, and moves without them.
 
-use crate::site::{A_WHILE, LIMIT, Mover, Site};
-use crate::takeover::{answers, session, sessions, site_before_servers};
-use crate::world::VIP6;
+use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
+use crate::vip::takeover::{answers, session, sessions, site_before_servers};
+use crate::vip::world::VIP6;
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::time::Instant;

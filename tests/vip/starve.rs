@@ -1,8 +1,8 @@
 //! Machines with far too much to do: nothing moves for it.
 
-use crate::margin::Counts;
-use crate::outages::setting;
-use crate::site::{Mover, Site};
+use crate::vip::margin::Counts;
+use crate::vip::outages::setting;
+use crate::vip::site::{Mover, Site};
 use lb_harness::debian;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -17,9 +17,7 @@ const RELOAD: Duration = Duration::from_secs(10);
 #[test]
 #[ignore = "takes minutes and all cores; `just starve` runs it"]
 fn starved_nodes_keep_the_address() {
-    if debian::WRK.find().is_none() {
-        assert!(!debian::demanded(), "wrk is missing");
-        eprintln!("skipped: needs wrk");
+    if debian::WRK.require().is_none() {
         return;
     }
     let length = Duration::from_secs(setting("LB_VIP_SECONDS").unwrap_or(60) as u64);

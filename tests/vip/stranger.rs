@@ -1,9 +1,9 @@
 //! Who has no business on the port of the nodes. That such get nothing, the transport's own tests say of each kind; here it is what
 //! many of them cost.
 
-use crate::margin::Counts;
-use crate::outages::setting;
-use crate::site::{Mover, Site};
+use crate::vip::margin::Counts;
+use crate::vip::outages::setting;
+use crate::vip::site::{Mover, Site};
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
@@ -40,7 +40,7 @@ fn thousands_of_handshakes_a_second_cost_no_lease() {
         .map(|number| {
             let (done, made) = (done.clone(), Arc::clone(&made));
             let from = if number % 2 == 0 { &net } else { &member };
-            crate::world::World::within(from, move || knock(to, &done, &made))
+            crate::vip::world::World::within(from, move || knock(to, &done, &made))
         })
         .collect();
     let end = done.drop_guard();

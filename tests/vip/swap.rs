@@ -1,9 +1,9 @@
 //! keepalived and haproxy give their address to lb, by the steps of `docs/migration-from-keepalived.md`, and no request fails.
 
-use crate::client::ask;
-use crate::load::Load;
-use crate::site::{A_WHILE, LIMIT};
-use crate::world::{VIP, World};
+use crate::vip::client::ask;
+use crate::vip::load::Load;
+use crate::vip::site::{A_WHILE, LIMIT};
+use crate::vip::world::{VIP, World};
 use lb_harness::{command, debian};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -82,7 +82,7 @@ fn lb(world: &World, host: usize) -> Program {
         path("data")
     );
     fs::write(path("cfg"), config).unwrap();
-    Program::start(world, host, &[env!("CARGO_BIN_EXE_lb"), "-f", &path("cfg")])
+    Program::start(world, host, &[crate::lb(), "-f", &path("cfg")])
 }
 
 fn until(world: &World, what: &str, mut is: impl FnMut() -> bool) {
@@ -106,15 +106,12 @@ fn told(world: &World, host: usize, line: &str) -> String {
 
 #[test]
 fn the_address_goes_from_keepalived_to_lb_and_no_request_fails() {
-    let (Some(haproxy_program), Ok(_)) =
-        (debian::HAPROXY.find(), Command::new("keepalived").arg("-v").output())
-    else {
-        eprintln!("skipped: needs keepalived, and haproxy of tests/oracle");
+    let Some([haproxy_program, _]) = debian::require_all([debian::HAPROXY, debian::KEEPALIVED]) else {
         return;
     };
-    let Some(world) = World::new("s", 3) else { return };
+    let Some(world) = World::new("swap", 3) else { return };
     let program = haproxy_program.display().to_string();
-    let mut keygen = Command::new(env!("CARGO_BIN_EXE_lb"));
+    let mut keygen = Command::new(crate::lb());
     keygen.args(["cluster", "keygen"]).arg(world.path("keys")).args(NAMES).stdout(Stdio::null());
     assert!(keygen.status().unwrap().success());
 

@@ -1,7 +1,7 @@
 //! What a holder leaves behind, and how it lets go.
 
-use crate::site::{A_WHILE, LB, LIMIT, Mover, Site};
-use crate::world::World;
+use crate::vip::site::{A_WHILE, LB, LIMIT, Mover, Site};
+use crate::vip::world::World;
 use nix::sys::signal::{Signal, kill};
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};

@@ -1,8 +1,8 @@
 //! A cluster of version 0.1 that is replaced by this one, node by node, under load.
 
-use crate::load::Load;
-use crate::site::{A_WHILE, LIMIT, Mover, Site};
-use crate::world::VIP;
+use crate::vip::load::Load;
+use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
+use crate::vip::world::VIP;
 use lb_harness::command;
 use nix::sys::signal::Signal;
 use std::fs;
@@ -48,7 +48,7 @@ fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
     let begun = Instant::now();
     let step = |what: &str| println!("{:?}: {what}", begun.elapsed());
     sleep(A_WHILE * 2);
-    site.program = env!("CARGO_BIN_EXE_lb").into();
+    site.program = crate::lb().into();
     site.mover = Mover::Lb { patient: true, arguments: &["-W"], more: " shared-config on\n", front: FRONT };
     let mut stepped = begun;
     let others: Vec<_> = (0..3).filter(|index| *index != first).collect();

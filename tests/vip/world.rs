@@ -1,6 +1,7 @@
 //! Hosts, a client, and the wires between them: network namespaces that are nobody else's. Each host has two interfaces: `eth0`
 //! towards clients, `eth1` towards the other nodes; and `eth2` towards servers, where there are any.
 
+use lb_harness::{debian, skip};
 use nix::sched::{CloneFlags, setns};
 use std::fs::File;
 use std::path::PathBuf;
@@ -34,23 +35,17 @@ pub(crate) struct World {
 impl World {
     /// None, and why is said, where it cannot be made.
     pub(crate) fn new(name: &str, hosts: usize) -> Option<Self> {
-        let there = |tool: &str| Command::new(tool).arg("-V").output().is_ok();
-        if !nix::unistd::geteuid().is_root() || !there("ip") || !there("nft") {
-            eprintln!("skipped: needs root, ip (iproute2) and nft (nftables)");
-            assert!(std::env::var_os("LB_DEMAND_TOOLS").is_none() || !nix::unistd::geteuid().is_root());
-            return None;
-        }
+        debian::require_all([debian::IP, debian::NFT]).filter(|_| skip::unless_root())?;
         let tag = format!("lbv{}{name}", std::process::id());
         let dir = tempfile::Builder::new().prefix("lbv").tempdir().unwrap();
         let world = Self { tag, hosts, dir };
         if !world.try_sh(&format!("ip netns add {}", world.net())) {
-            eprintln!("skipped: no network namespace can be made here");
+            skip::because("cannot create a network namespace");
             return None;
         }
         // Whoever may make a namespace may make the rest; what fails there is wrong here, or the kernel's lack.
         if !world.try_sh(&world.script()) {
-            assert!(std::env::var_os("LB_DEMAND_TOOLS").is_none(), "no network namespaces like the test's");
-            eprintln!("skipped: no bridge, pair of interfaces or netdev table can be made here");
+            skip::missing_tool("cannot create a bridge, a veth pair or a netdev table");
             return None;
         }
         Some(world)

@@ -1,8 +1,10 @@
-//! Protocol behaviour as `.vtc` files (vtc(7)), each run on lb and on HAProxy 3.2: the same file must pass on both. What stands in which file, and how to run one: `README.md` beside this file.
+//! Protocol behaviour as `.vtc` files (vtc(7)). Every file must pass on lb and on HAProxy 3.2, which makes two
+//! tests: `lb::FILE` and `haproxy::FILE`. README.md beside this file describes them.
 
+use std::error::Error;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -11,107 +13,97 @@ use lb_harness::regtest::{Build, Requirements};
 use lb_harness::suite::{self, Options, Outcomes};
 use lb_harness::vtest::{self, Outcome, Vtest};
 
-/// The files' folder.
+/// Directory of the `.vtc` files.
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vtc");
 
-/// For one file: far more than any waits, since machines that build meanwhile are slow.
-const LIMIT: Duration = Duration::from_secs(15);
+/// Time limit per file. It is generous because the machine may be busy.
+const LIMIT: Duration = Duration::from_secs(30);
 
-fn main() -> ExitCode {
-    let options = match Options::parse("vtc") {
-        Ok(options) => options,
-        Err(error) => {
-            eprintln!("vtc: {error}");
-            return ExitCode::from(2);
-        }
-    };
-    if options.list {
-        return ExitCode::SUCCESS;
-    }
-    let vtest = match debian::find_all([debian::VTEST]) {
-        Ok([vtest]) => vtest,
-        Err(missing) => {
-            println!("vtc: skipped, {missing}");
-            return if debian::demanded() { ExitCode::FAILURE } else { ExitCode::SUCCESS };
-        }
-    };
-    let mut all_passed = true;
-    for proxy in programs(&options) {
-        match run(&vtest, proxy, &options) {
-            Ok(passed) => all_passed &= passed,
-            Err(error) => {
-                eprintln!("vtc: {error}");
-                all_passed = false;
-            }
-        }
-    }
-    if all_passed { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
+/// Attempts per file on HAProxy, whose own races, such as which thread takes over a connection, cannot be removed
+/// here. One pass shows that the file is right. lb gets a single attempt.
+const ORACLE_ATTEMPTS: usize = 3;
 
-/// The control first, when it is installed, then lb.
-fn programs(options: &Options) -> Vec<PathBuf> {
-    match &options.program {
-        Some(program) => vec![program.clone()],
-        None => debian::HAPROXY.find().into_iter().chain([env!("CARGO_BIN_EXE_lb").into()]).collect(),
-    }
-}
-
-/// Files that lb doesn't pass yet, one a line; `#` begins a remark. They run, and their failure doesn't count.
+/// Files that lb does not pass yet, one per line. They run, and a failure counts as skipped.
 const PENDING: &str = include_str!("pending.txt");
 
-/// Runs the wanted files on one proxy and prints what came of them. False when one failed.
-fn run(program: &Path, proxy: PathBuf, options: &Options) -> io::Result<bool> {
-    // One that says nothing of itself is tried with every file.
-    let build = Build::of(&proxy).unwrap_or_default();
-    let name = proxy.file_name().unwrap_or_default();
+fn main() -> ExitCode {
+    match run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("vtc: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Lists or runs the selected tests. Returns false if one failed.
+fn run() -> Result<bool, Box<dyn Error>> {
+    let options = Options::parse("vtc")?;
+    let files = if options.only_ignored { Vec::new() } else { vtest::files_below(Path::new(FOLDER))? };
+    let sides: &[&str] = if options.program.is_some() { &["other"] } else { &["haproxy", "lb"] };
+    let mut outcomes = Outcomes::new();
+    for &side in sides {
+        let test_name = |file: &str| format!("{side}::{file}");
+        let files: Vec<String> =
+            files.iter().filter(|file| options.wants(&test_name(file))).cloned().collect();
+        if options.list || files.is_empty() {
+            files.iter().for_each(|file| println!("{}: test", test_name(file)));
+            continue;
+        }
+        let proxy = match side {
+            "haproxy" => debian::HAPROXY.require(),
+            "lb" => Some(lb_harness::program_under_test(env!("CARGO_BIN_EXE_lb")).into()),
+            _ => options.program.clone(),
+        };
+        let (Some(vtest), Some(proxy)) = (debian::VTEST.require(), proxy) else { continue };
+        let mut results = run_files(&vtest, &proxy, files, options.jobs.unwrap_or(2))?;
+        for _ in 1..if side == "haproxy" { ORACLE_ATTEMPTS } else { 1 } {
+            let failed = results.iter().filter(|(_, outcome)| matches!(outcome, Outcome::Failed(_)));
+            let failed: Vec<String> = failed.map(|(file, _)| file.clone()).collect();
+            results.extend(run_files(&vtest, &proxy, failed, 1)?);
+        }
+        for (file, outcome) in results {
+            let is_pending = side == "lb" && PENDING.lines().any(|line| line == file);
+            let outcome = match outcome {
+                Outcome::Failed(reason) if is_pending => Outcome::Skipped(format!("pending: {reason}")),
+                Outcome::Passed if is_pending => Outcome::Failed("passes; remove it from pending.txt".into()),
+                outcome => outcome,
+            };
+            outcomes.insert(test_name(&file), outcome);
+        }
+    }
+    if !options.list {
+        println!("{}", suite::report(&outcomes));
+        suite::print_result(&outcomes);
+    }
+    Ok(!outcomes.values().any(|outcome| matches!(outcome, Outcome::Failed(_))))
+}
+
+/// Runs `files` on one proxy, `jobs` at a time.
+fn run_files(program: &Path, proxy: &Path, files: Vec<String>, jobs: usize) -> io::Result<Outcomes> {
+    // A proxy that does not describe its build is tried with every file.
+    let build = Build::of(proxy).unwrap_or_default();
     let runner = Vtest {
         program: program.into(),
-        logs: Path::new(env!("CARGO_TARGET_TMPDIR")).join("vtc-logs").join(name),
-        proxy,
-        // Unlike many real files, these warn of nothing.
+        logs: Path::new(env!("CARGO_TARGET_TMPDIR"))
+            .join("vtc-logs")
+            .join(proxy.file_name().unwrap_or_default()),
+        proxy: proxy.into(),
+        // Warnings are fatal: these files cause none.
         proxy_arguments: |_| "-dM -dI -dW",
         folder: FOLDER.into(),
         limit: LIMIT,
     };
     let mut outcomes = Outcomes::new();
     let mut applicable = Vec::new();
-    for name in vtest::files_below(Path::new(FOLDER))?.into_iter().filter(|name| options.wants(name)) {
-        let text = fs::read_to_string(Path::new(FOLDER).join(&name))?;
+    for file in files {
+        let text = fs::read_to_string(Path::new(FOLDER).join(&file))?;
         match Requirements::parse(&text).skip_reason(&build) {
-            Some(reason) => drop(outcomes.insert(name, Outcome::Skipped(reason))),
-            None => applicable.push(name),
+            Some(reason) => drop(outcomes.insert(file, Outcome::Skipped(reason))),
+            None => applicable.push(file),
         }
     }
-    let is_lb = runner.proxy == Path::new(env!("CARGO_BIN_EXE_lb"));
-    let pending = |name: &str| is_lb && PENDING.lines().any(|line| line == name);
-    runner.run_all(&applicable, options.jobs.unwrap_or(2), |name, outcome| {
-        let outcome = match outcome {
-            Outcome::Failed(reason) if pending(name) => Outcome::Skipped(format!("pending: {reason}")),
-            Outcome::Passed if pending(name) => {
-                println!("no longer pending: {name}");
-                outcome
-            }
-            outcome => outcome,
-        };
-        outcomes.insert(name.into(), outcome);
-    })?;
-    // The oracle shows that a file is right; that it was held up beside others shows nothing.
-    let is_failed: fn(&Outcome) -> bool = |outcome| matches!(outcome, Outcome::Failed(_));
-    let again =
-        outcomes.iter().filter(|(_, outcome)| !is_lb && is_failed(outcome)).map(|(name, _)| name.clone());
-    let again: Vec<_> = again.collect();
-    runner.run_all(&again, 1, |name, outcome| {
-        println!("run again, alone: {name}");
-        outcomes.insert(name.into(), outcome);
-    })?;
-    println!("\n{} {}\n{}", runner.proxy.display(), build.version, suite::report(&outcomes));
-    let count = |wanted: fn(&Outcome) -> bool| outcomes.values().filter(|outcome| wanted(outcome)).count();
-    let failed = count(is_failed);
-    println!(
-        "vtc: {} passed, {failed} failed, {} skipped on {}",
-        count(|outcome| *outcome == Outcome::Passed),
-        count(|outcome| matches!(outcome, Outcome::Skipped(_))),
-        runner.proxy.display()
-    );
-    Ok(failed == 0)
+    runner.run_all(&applicable, jobs, |file, outcome| drop(outcomes.insert(file.into(), outcome)))?;
+    Ok(outcomes)
 }

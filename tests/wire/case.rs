@@ -1,6 +1,6 @@
 //! What a case is.
 
-use crate::outcome::Outcome;
+use crate::wire::outcome::Outcome;
 use lb_harness::Step;
 use std::time::Duration;
 

@@ -38,7 +38,7 @@
 //! A second such part, `-- lb: why`, is what lb is to do where that differs: a later HAProxy does, or copying it would be
 //! unsafe (`tests/versions.md`). It is written by hand, and kept when the rest is recorded anew.
 
-use crate::{
+use crate::wire::{
     case::{Act, Block, Case, Play},
     outcome::{End, Heard, Log, Outcome},
 };

@@ -3,7 +3,7 @@
 //! Each is played by haproxy first; what becomes of it there is what lb is to do. The differences are shown as cases that
 //! can be put into the record as they are. A case that haproxy does not treat alike twice is left out.
 
-use crate::{
+use crate::wire::{
     case::{Act, Block, Case, Side},
     format::{self, File},
     outcome::Outcome,

@@ -1,6 +1,6 @@
 //! The cases that lb does not match yet.
 
-use crate::records::{self, Records};
+use crate::wire::records::{self, Records};
 use std::collections::BTreeSet;
 
 /// The entry of `pending.txt` that says: byte counts of log lines are not compared yet, in any case.

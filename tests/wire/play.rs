@@ -1,6 +1,6 @@
 //! Playing cases against a program: one process for each configuration, one proxy section for each case.
 
-use crate::{
+use crate::wire::{
     case::{Act, Case, PAUSE, Side},
     format::ORDINARY,
     outcome::{End, Heard, Log, Outcome},
@@ -140,6 +140,10 @@ impl<'a> Stage<'a> {
         let client = Client::connect(self.fronts[index])?;
         let mut player = Player { client: Some(client), heard: Heard::default(), awaited: 0 };
         for act in &case.client {
+            // A pause separates two reads of the proxy, so it begins only when the proxy has caught up.
+            if matches!((act, self.program.side), (Act::Pause, Side::Lb)) {
+                lb_harness::wait_until_idle(self.proxy.pid());
+            }
             player.act(act, self.limits[index]);
         }
         let now = || {
@@ -212,7 +216,7 @@ fn script(case: &Case) -> Script {
         return Script::answer(ORDINARY);
     }
     let exchange =
-        |plays: &Vec<crate::case::Play>| Exchange { steps: plays.iter().map(|p| p.step()).collect() };
+        |plays: &Vec<crate::wire::case::Play>| Exchange { steps: plays.iter().map(|p| p.step()).collect() };
     Script { exchanges: case.server.iter().map(exchange).collect() }
 }
 

@@ -1,6 +1,6 @@
 //! The record as a whole: `records/*.txt` and `configs/*.cfg`.
 
-use crate::{
+use crate::wire::{
     case::Case,
     format::{self, File},
     play::Results,

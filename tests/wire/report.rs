@@ -1,6 +1,6 @@
 //! What matched and what did not, for people.
 
-use crate::{
+use crate::wire::{
     case::{Case, Side},
     outcome::Outcome,
     play::Results,

@@ -2,9 +2,33 @@
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::str::FromStr;
 
-/// What the three lb hold in turn.
-pub const VIRTUAL: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 100);
+/// A /24 network of loopback addresses, stored as its second and third byte. The default is 127.0.0.0.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Network(u8, u8);
+
+impl Network {
+    /// Returns the virtual address that the three lb share.
+    pub fn virtual_address(self) -> Ipv4Addr {
+        self.host(100)
+    }
+
+    fn host(self, number: u8) -> Ipv4Addr {
+        Ipv4Addr::new(127, self.0, self.1, number)
+    }
+}
+
+impl FromStr for Network {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        match text.parse().map(|address: Ipv4Addr| address.octets()) {
+            Ok([127, second, third, 0]) => Ok(Self(second, third)),
+            _ => Err("expected a loopback network such as 127.0.1.0"),
+        }
+    }
+}
 
 /// On which address somebody listens.
 #[derive(Clone, Copy)]
@@ -47,13 +71,17 @@ const POSTGRES: &[(&str, On, u16)] =
 ///
 /// # Errors
 /// That no port is free.
-pub fn choose(cluster: bool, postgres: bool) -> io::Result<Vec<(&'static str, SocketAddr)>> {
+pub fn choose(
+    network: Network,
+    cluster: bool,
+    postgres: bool,
+) -> io::Result<Vec<(&'static str, SocketAddr)>> {
     // All are held until all are chosen, so that none is chosen twice.
     let hold = |&(name, on, port): &(&'static str, On, u16)| {
         let host = match on {
-            Balancer if cluster => VIRTUAL,
-            Balancer => Ipv4Addr::LOCALHOST,
-            Node(number) => Ipv4Addr::new(127, 0, 0, number),
+            Balancer if cluster => network.virtual_address(),
+            Balancer => network.host(1),
+            Node(number) => network.host(number),
         };
         let bind = |port| TcpListener::bind((host, port));
         (name, bind(port).or_else(|_| bind(0)))
@@ -71,12 +99,19 @@ mod tests {
     use super::*;
 
     #[test]
+    fn only_a_loopback_network_is_accepted() {
+        assert_eq!("127.1.2.0".parse::<Network>().unwrap().virtual_address(), Ipv4Addr::new(127, 1, 2, 100));
+        assert!(["10.0.0.0", "127.0.0.1", "localhost"].iter().all(|text| text.parse::<Network>().is_err()));
+    }
+
+    #[test]
     fn a_port_that_is_taken_is_not_chosen() {
+        let network = lb_harness::loopback::Network::reserve().unwrap().host(0).to_string().parse().unwrap();
         for cluster in [false, true] {
-            let first = choose(cluster, true).unwrap();
+            let first = choose(network, cluster, true).unwrap();
             let site = first.iter().find(|(name, _)| *name == "SITE").unwrap().1;
             let taken = TcpListener::bind(site).unwrap();
-            let second = choose(cluster, true).unwrap();
+            let second = choose(network, cluster, true).unwrap();
             assert!(second.iter().all(|(_, address)| *address != site));
             assert_eq!(second.len(), first.len());
             drop(taken);

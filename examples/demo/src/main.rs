@@ -75,12 +75,12 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     std::env::set_current_dir(&options.data)?;
     let control = control::Control::open()?;
 
-    let addresses = address::choose(options.proxy.is_none(), options.postgres)?;
+    let addresses = address::choose(options.network, options.proxy.is_none(), options.postgres)?;
     let mut environment: Vec<(&str, String)> =
         addresses.iter().map(|(name, address)| (*name, address.to_string())).collect();
     let file: String = environment.iter().map(|(name, value)| format!("{name}={value}\n")).collect();
     fs::write("addresses", file)?;
-    environment.push(("VIRTUAL", address::VIRTUAL.to_string()));
+    environment.push(("VIRTUAL", options.network.virtual_address().to_string()));
     environment.push(("DB_PASSWORD", secret("password")?));
     environment.push(("CERTIFICATE", certificate(&addresses)?));
     if options.postgres {
@@ -178,7 +178,7 @@ fn serve(
             next = Instant::now() + REFRESH;
             let now = self::holder(options);
             if let Some(name) = now.as_ref().filter(|_| now != holder) {
-                show::event(live, &format!("{name} holds {} now", address::VIRTUAL));
+                show::event(live, &format!("{name} holds {} now", options.network.virtual_address()));
             }
             holder = now.or(holder);
             if live {

@@ -1,15 +1,18 @@
 //! The command line.
 
+use crate::address::Network;
 use std::path::PathBuf;
 use std::time::Duration;
 
 /// What `--help` says.
 pub const USAGE: &str = "\
 usage: run [OPTION...]          builds and starts db1, app1, app2, web1, web2 and lb1, lb2, lb3; Ctrl-C stops them
+  --release                     as the first option: builds and runs optimised programs, for measurements
   --data FOLDER                 where the database and the logs are (target/demo)
   --proxy PROGRAM               runs this, one of it, instead of three lb, for example haproxy
   --configuration FILE          its configuration (examples/haproxy.cfg)
   --postgres                    runs PostgreSQL, which must be installed, with a standby: db1 and db2
+  --network ADDRESS             the /24 of loopback addresses that it uses, to run several demos (127.0.0.0)
   --restart-after SECONDS       when a tier that has ended is started again (5)
        run --kill NAME          kills a tier of the running demo (SIGKILL)
        run --stop NAME          asks one to end (SIGTERM)
@@ -42,6 +45,8 @@ pub struct Options {
     pub cluster: PathBuf,
     /// Whether the database is PostgreSQL with a standby.
     pub postgres: bool,
+    /// The loopback /24 network of all addresses.
+    pub network: Network,
     /// When a tier that has ended is started again.
     pub restart_after: Duration,
 }
@@ -60,6 +65,7 @@ pub fn parse() -> Result<Option<Options>, lexopt::Error> {
         configuration: examples.join("haproxy.cfg"),
         cluster: examples.join("demo/cluster.cfg"),
         postgres: false,
+        network: Network::default(),
         restart_after: Duration::from_secs(5),
     };
     let mut arguments = lexopt::Parser::from_env();
@@ -71,6 +77,7 @@ pub fn parse() -> Result<Option<Options>, lexopt::Error> {
             Long("restart-after") => {
                 options.restart_after = Duration::from_secs(arguments.value()?.parse()?);
             }
+            Long("network") => options.network = arguments.value()?.parse()?,
             Long("postgres") => options.postgres = true,
             Long("backup") => options.command = Command::Copy("--backup", arguments.value()?.into()),
             Long("restore") => options.command = Command::Copy("--restore", arguments.value()?.into()),

@@ -54,7 +54,7 @@ fn the_compressed_files_are_those_beside_them() {
     for name in ["notebook.js", "style.css"] {
         let Ok(unpacked) = Command::new("gzip").arg("-dc").arg(site.join(format!("{name}.gz"))).output()
         else {
-            eprintln!("skipped: gzip is not installed");
+            lb_harness::skip::missing_tool("not installed: gzip");
             return;
         };
         assert!(

@@ -6,7 +6,8 @@ use crate::state::Member;
 use crate::transport::{Credentials, Identity};
 use crate::vip::Grip;
 use lb_core::listen::Permit;
-use std::net::{Ipv4Addr, TcpListener};
+use lb_harness::loopback;
+use std::net::SocketAddr;
 use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
@@ -52,9 +53,9 @@ fn start(home: &Path, listed: &[Member], me: &Member) -> Peer {
 
 fn members(witness: usize) -> Vec<Member> {
     let member = |host: u8| {
-        let free = TcpListener::bind((Ipv4Addr::new(127, 0, 0, 20 + host), 0)).unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 20 + host], loopback::free_port().unwrap().port()));
         let witness = usize::from(host) == witness;
-        Member { name: format!("lb{host}"), address: free.local_addr().unwrap(), witness }
+        Member { name: format!("lb{host}"), address, witness }
     };
     (0..3).map(member).collect()
 }

@@ -175,8 +175,7 @@ async fn a_full_disk_is_waited_for() {
         Command::new(words[0]).args(&words[1..]).output().is_ok_and(|done| done.status.success())
     };
     if !run(&["mount", "-t", "tmpfs", "-o", "size=20m", "tmpfs", folder]) {
-        println!("skipped: no file system can be mounted here");
-        return;
+        return lb_harness::skip::because("cannot mount a file system");
     }
     let data = dir.path().join("data");
     let (store, _) = Store::open(&Directory::open(&data).unwrap()).unwrap();
@@ -215,8 +214,7 @@ async fn a_full_disk_has_room_for_votes() {
         Command::new(words[0]).args(&words[1..]).output().is_ok_and(|done| done.status.success())
     };
     if !run(&["mount", "-t", "tmpfs", "-o", "size=24m", "tmpfs", folder]) {
-        println!("skipped: no file system can be mounted here");
-        return;
+        return lb_harness::skip::because("cannot mount a file system");
     }
     let directory = Directory::open(&dir.path().join("data")).unwrap();
     let (store, _) = Store::open(&directory).unwrap();

@@ -87,7 +87,7 @@ fn timers_add_up() {
     assert_eq!(text, "1/1/2/5/0 70 70");
 }
 
-/// Not a test of speed on shared machines: `cargo test --release -p lb-core httplog_cost -- --ignored --nocapture`.
+/// Not a test of speed on shared machines: `./tests/run --release -p lb-core --lib --ignored --nocapture httplog_cost`.
 #[test]
 #[ignore = "prints a measurement"]
 fn httplog_cost() {

@@ -352,9 +352,7 @@ mod tests {
     #[test]
     fn sockets_that_wait_for_leave_listen_when_it_was_granted() {
         let permit = Permit::default();
-        let free = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let address = free.local_addr().unwrap();
-        drop(free);
+        let address = lb_harness::loopback::free_port().unwrap();
         let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         socket.bind(&address.into()).unwrap();
         let connects = || std::net::TcpStream::connect(address).is_ok();
@@ -375,9 +373,7 @@ mod tests {
         let permit = Permit::default();
         let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
         // One that the kernel chose would be lost with the first rest.
-        let free = std::net::TcpListener::bind(("127.0.0.1", 0)).unwrap();
-        let address = free.local_addr().unwrap();
-        drop(free);
+        let address = lb_harness::loopback::free_port().unwrap();
         socket.bind(&address.into()).unwrap();
         let connects = || std::net::TcpStream::connect(address).is_ok();
         assert!(permit.listen(&socket, 8).unwrap().is_none() && !connects());

@@ -118,7 +118,8 @@ mod tests {
         assert!(path("link").is_symlink());
         execute(Operation::Read, &path("loop"), b"").unwrap_err();
         // Only root can give a link away.
-        if lchown(path("directory"), Some(65_534), None).is_ok() && geteuid().is_root() {
+        if lb_harness::skip::unless_root() {
+            lchown(path("directory"), Some(65_534), None).unwrap();
             execute(Operation::Read, &path("link"), b"").unwrap_err();
             execute(Operation::Replace, &path("link"), b"").unwrap_err();
         }

@@ -9,8 +9,8 @@ mod config;
 mod play;
 mod script;
 
-use crate::number;
-use crate::support::{pki::Ca, require, site::Site};
+use crate::conversations::number;
+use crate::support::{pki::Ca, site::Site};
 use config::Design;
 use lb_harness::{Chance, debian, loopback};
 use play::{Stage, Transcript};
@@ -23,7 +23,7 @@ const MAX_REPORTS: usize = 4;
 
 #[test]
 fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
-    let Some(oracle) = require(debian::HAPROXY) else { return };
+    let Some(oracle) = debian::HAPROXY.require() else { return };
     let (seed, count) = (number("LB_SEED", 1), number("LB_CONVERSATIONS", 1000) as usize);
     println!("LB_SEED={seed} LB_CONVERSATIONS={count}");
     let mut stages = [Some(oracle), None].map(|program| {

@@ -1,7 +1,6 @@
 //! Programs that the outside suites run: of the system's Debian packages, and HAProxy and vtest of `tests/oracle`.
 //!
-//! A suite whose programs are absent says so and is skipped, unless `LB_DEMAND_TOOLS=1` asks that it must run
-//! (`.ci/run` does).
+//! A test whose program is absent is skipped, or fails under `LB_DEMAND_TOOLS=1`, which `.ci/run` sets.
 
 use crate::oracle;
 use std::env;
@@ -41,7 +40,19 @@ pub const CHROMIUM: Tool = Tool { program: "chromium", package: "chromium" };
 /// What drives it.
 pub const CHROMEDRIVER: Tool = Tool { program: "chromedriver", package: "chromium-driver" };
 
+/// Creates network namespaces and interfaces.
+pub const IP: Tool = Tool { program: "ip", package: "iproute2" };
+/// Manages the kernel's packet filter.
+pub const NFT: Tool = Tool { program: "nft", package: "nftables" };
+/// The VRRP daemon that lb replaces.
+pub const KEEPALIVED: Tool = Tool { program: "keepalived", package: "keepalived" };
+
 impl Tool {
+    /// Returns the program's path, or marks the current test as skipped.
+    #[track_caller]
+    pub fn require(self) -> Option<PathBuf> {
+        require_all([self]).map(|[path]| path)
+    }
     /// Where the program is, or nothing when it isn't installed.
     pub fn find(self) -> Option<PathBuf> {
         if self.package == oracle::SCRIPT {
@@ -58,6 +69,12 @@ impl Tool {
 /// Whether a missing tool is a failure (`LB_DEMAND_TOOLS=1`) and not a reason to skip.
 pub fn demanded() -> bool {
     env::var_os("LB_DEMAND_TOOLS").is_some_and(|value| value == "1")
+}
+
+/// Returns the paths of all `tools`, or marks the current test as skipped.
+#[track_caller]
+pub fn require_all<const N: usize>(tools: [Tool; N]) -> Option<[PathBuf; N]> {
+    find_all(tools).map_err(crate::skip::missing_tool).ok()
 }
 
 /// Finds all of `tools`, or says in one sentence which are missing and how to get them.
@@ -77,5 +94,5 @@ pub fn find_all<const N: usize>(tools: [Tool; N]) -> Result<[PathBuf; N], String
     let fetch = fetched.first().map(|script| (*script).to_owned());
     let install = (!packages.is_empty()).then(|| format!("apt-get install {}", packages.join(" ")));
     let how: Vec<String> = fetch.into_iter().chain(install).collect();
-    Err(format!("not there: {} ({})", programs.join(", "), how.join("; ")))
+    Err(format!("not installed: {} ({})", programs.join(", "), how.join("; ")))
 }

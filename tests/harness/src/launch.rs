@@ -38,18 +38,18 @@ pub struct Launch {
     listening: Vec<SocketAddr>,
 }
 
-/// Another build of lb, where that is the program.
-fn other_build(program: &Path) -> Option<PathBuf> {
-    std::env::var_os("LB_PROGRAM").filter(|_| program.ends_with("lb")).map(PathBuf::from)
+/// Returns the lb that `LB_PROGRAM` names, or else `built`. The path must be absolute.
+#[must_use]
+pub fn program_under_test(built: &str) -> String {
+    std::env::var("LB_PROGRAM").unwrap_or_else(|_| built.to_owned())
 }
 
 impl Launch {
-    /// Starts this program: `env!("CARGO_BIN_EXE_lb")`, or the oracle's haproxy. `LB_PROGRAM` names another build of lb to be started
-    /// in the place of the former.
+    /// Starts this proxy: lb, or the oracle's haproxy.
     #[must_use]
     pub fn new(program: impl AsRef<Path>) -> Self {
         Self {
-            program: other_build(program.as_ref()).unwrap_or_else(|| program.as_ref().to_owned()),
+            program: program.as_ref().to_owned(),
             config: Some(String::new()),
             args: Vec::new(),
             env: Vec::new(),
@@ -236,6 +236,15 @@ impl Drop for Proxy {
     fn drop(&mut self) {
         self.stop();
     }
+}
+
+/// Waits until all threads of a process sleep. It has then processed everything that was sent to it over loopback.
+pub fn wait_until_idle(pid: u32) {
+    let _ = eventually(START_LIMIT, || {
+        let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();
+        let mut states = threads.filter_map(|thread| fs::read_to_string(thread.path().join("stat")).ok());
+        !states.any(|stat| stat.contains(") R "))
+    });
 }
 
 /// What a program writes, collected by a thread.

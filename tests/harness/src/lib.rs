@@ -5,7 +5,8 @@
 //!
 //! - [`Launch`] and [`Proxy`]: a proxy program (ours, or HAProxy) with a configuration text, started in
 //!   the foreground, stopped by its pid when dropped;
-//! - [`loopback`]: an address of 127/8 that no other test process uses, and free ports on it;
+//! - [`loopback`]: addresses and ports that no other test uses;
+//! - [`skip`]: reports a test that cannot run on this machine;
 //! - [`Client`]: sends exactly the bytes it is given and records what comes back, and how it ends;
 //! - [`ask`]: one plain HTTP request, and the [`Answer`];
 //! - [`command`]: one line for the runtime API, and what it answers;
@@ -49,6 +50,7 @@ pub mod leftovers;
 pub mod loopback;
 pub mod oracle;
 pub mod regtest;
+pub mod skip;
 pub mod suite;
 pub mod vtest;
 
@@ -73,7 +75,7 @@ pub use client::Client;
 pub use command::command;
 pub use heard::{End, Heard};
 pub use httplog::HttpLog;
-pub use launch::{Launch, Proxy};
+pub use launch::{Launch, Proxy, program_under_test, wait_until_idle};
 pub use nameserver::{NameServer, Say};
 pub use server::{Exchange, Script, Server, Step};
 pub use syslog::Syslog;

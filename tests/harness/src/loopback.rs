@@ -1,54 +1,118 @@
-//! Addresses for tests: a loopback address of this process alone, and ports on it.
+//! Loopback addresses and ports that no other test uses, in this process or in any other.
 //!
-//! Proxies bind with SO_REUSEPORT, so that two test processes that draw the same port of 127.0.0.1 would silently
-//! share each other's connections. All of 127/8 is loopback on Linux, so each process takes an address made of its pid.
+//! A test must often choose a port before the program under test binds it. Binding port 0 and closing the socket
+//! leaves a window in which the kernel can give the port to someone else. Ports therefore come from below the
+//! ephemeral range, and test processes reserve them from each other with locks that end with the process.
 
-use std::{
-    io,
-    net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream},
-    sync::atomic::{AtomicU16, Ordering},
-};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr, TcpStream};
+use std::ops::Range;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::net::{self, UnixDatagram};
+use std::sync::{Mutex, PoisonError};
 
-/// The port that [`free_port`] tries next. They are counted up, so that none is given twice, and begin below the range
-/// that the kernel chooses from for port 0, so that no server of the same process is given one of them.
-static NEXT: AtomicU16 = AtomicU16::new(10_000);
+/// Lowest port that is handed out.
+const FIRST_PORT: u16 = 10_000;
+/// Ports are reserved in blocks of this size, to save file descriptors.
+const BLOCK_SIZE: u16 = 50;
+/// Number of blocks. The last one ends at 32,000; Linux starts its ephemeral range at 32,768.
+const BLOCKS: u16 = 440;
+/// Number of /24 networks in 127.128.0.0/9, without the last, which holds the broadcast address.
+const NETWORKS: u16 = 0x7fff;
 
-/// The address of 127.64/10 that belongs to this process: pids have at most 22 bits on Linux.
+/// The locks that this process holds, and the unused ports of its latest block.
+static RESERVED: Mutex<(Vec<UnixDatagram>, Range<u16>)> = Mutex::new((Vec::new(), 0..0));
+
+/// Returns the address of 127.64.0.0/10 that belongs to this process. Linux pids have at most 22 bits.
 #[must_use]
 pub fn own_address() -> IpAddr {
     let [_, high, middle, low] = std::process::id().to_be_bytes();
     IpAddr::V4(Ipv4Addr::new(127, 64 | (high & 0x3f), middle, low))
 }
 
-/// A free TCP port on [`own_address`], not given out before.
+/// Returns an unused port on [`own_address`]. The number is reserved on all addresses, including the wildcard.
 ///
 /// # Errors
-/// That no port was left.
+/// All ports are reserved.
 pub fn free_port() -> io::Result<SocketAddr> {
+    let (locks, ports) = &mut *RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
-        let port = NEXT.fetch_add(1, Ordering::Relaxed);
-        if !(10_000..32_000).contains(&port) {
-            return Err(io::Error::new(io::ErrorKind::AddrInUse, "no free port is left"));
-        }
-        // A process may listen on the port on all addresses. The probe must not bind: a child that another
+        // An unrelated program may listen on the wildcard address. The probe must not bind: a child that another
         // thread forks at that moment would hold the socket until its exec, and the test's own bind would fail.
-        let addr = SocketAddr::new(own_address(), port);
-        if TcpStream::connect(addr).is_err() {
-            return Ok(addr);
+        let mut candidates = ports.by_ref().map(|port| SocketAddr::new(own_address(), port));
+        if let Some(address) = candidates.find(|address| TcpStream::connect(address).is_err()) {
+            return Ok(address);
+        }
+        let block = reserve("ports", BLOCKS, locks)?;
+        *ports = FIRST_PORT + block * BLOCK_SIZE..FIRST_PORT + (block + 1) * BLOCK_SIZE;
+    }
+}
+
+/// A /24 network of loopback addresses, reserved until the process ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Network(u16);
+
+impl Network {
+    /// Reserves a network.
+    ///
+    /// # Errors
+    /// All networks are reserved.
+    pub fn reserve() -> io::Result<Self> {
+        reserve("network", NETWORKS, &mut RESERVED.lock().unwrap_or_else(PoisonError::into_inner).0).map(Self)
+    }
+
+    /// Returns the address whose last byte is `host`.
+    #[must_use]
+    pub fn host(self, host: u8) -> IpAddr {
+        let [high, low] = self.0.to_be_bytes();
+        Ipv4Addr::new(127, 128 | high, low, host).into()
+    }
+}
+
+/// Locks one of `count` numbers by binding an abstract Unix socket, which the kernel releases even after SIGKILL.
+fn reserve(kind: &str, count: u16, locks: &mut Vec<UnixDatagram>) -> io::Result<u16> {
+    // Starting at the pid avoids numbers that were just released and may have sockets in TIME_WAIT.
+    let start = (std::process::id() % u32::from(count)) as u16;
+    for number in (start..count).chain(0..start) {
+        let name = net::SocketAddr::from_abstract_name(format!("lb-test-{kind}-{number}"))?;
+        match UnixDatagram::bind_addr(&name) {
+            Ok(lock) => {
+                locks.push(lock);
+                return Ok(number);
+            }
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            Err(error) => return Err(error),
         }
     }
+    Err(io::Error::new(io::ErrorKind::AddrInUse, format!("no loopback {kind} left to reserve")))
 }
 
 #[cfg(test)]
 mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
+    use std::net::TcpListener;
 
     #[test]
     fn ports_differ_and_can_be_bound() {
         let (a, b) = (free_port().unwrap(), free_port().unwrap());
         assert_ne!(a, b);
         assert!(a.ip().is_loopback());
-        std::net::TcpListener::bind(a).unwrap();
+        TcpListener::bind(a).unwrap();
+    }
+
+    #[test]
+    fn a_number_is_reserved_once() {
+        let (kind, mut locks) = (format!("unit-{}", std::process::id()), Vec::new());
+        let [first, second] = [(); 2].map(|()| reserve(&kind, 2, &mut locks).unwrap());
+        assert_eq!(first + second, 1);
+        assert_eq!(reserve(&kind, 2, &mut locks).unwrap_err().kind(), io::ErrorKind::AddrInUse);
+    }
+
+    #[test]
+    fn networks_differ_and_can_be_bound() {
+        let (a, b) = (Network::reserve().unwrap(), Network::reserve().unwrap());
+        assert_ne!(a.host(1), b.host(1));
+        TcpListener::bind((a.host(100), 0)).unwrap();
     }
 }

@@ -17,10 +17,14 @@ pub struct Options {
     pub jobs: Option<usize>,
     /// Rewrite the list of names.
     pub update: bool,
-    /// Run although the suite wouldn't without being asked.
+    /// Also run the tests that are not expected to pass.
     pub run: bool,
-    /// The suite has been named as one test, for runners such as cargo-nextest: that was all.
+    /// List the tests instead of running them, as test runners request.
     pub list: bool,
+    /// Filters must match a whole name.
+    pub exact: bool,
+    /// Only ignored tests are wanted.
+    pub only_ignored: bool,
 }
 
 impl Options {
@@ -31,7 +35,6 @@ impl Options {
     pub fn parse(suite: &str) -> Result<Options, lexopt::Error> {
         use lexopt::prelude::*;
         let mut options = Options::default();
-        let mut only_ignored = false;
         let mut arguments = lexopt::Parser::from_env();
         while let Some(argument) = arguments.next()? {
             match argument {
@@ -40,30 +43,44 @@ impl Options {
                 Long("update") => options.update = true,
                 Long("run") => options.run = true,
                 Long("list") => options.list = true,
-                Long("ignored") => only_ignored = true,
+                Long("exact") => options.exact = true,
+                Long("ignored") => options.only_ignored = true,
                 Value(filter) => options.filters.push(filter.string()?),
                 Long("test-threads" | "format" | "skip" | "color") => drop(arguments.value()?),
-                Long("nocapture" | "no-capture" | "show-output" | "quiet" | "exact")
-                | Long("include-ignored" | "test" | "bench")
+                Long(
+                    "nocapture" | "no-capture" | "show-output" | "quiet" | "include-ignored" | "test"
+                    | "bench",
+                )
                 | Short('q') => {}
                 other => return Err(other.unexpected()),
             }
         }
         options.filters.retain(|filter| filter != suite);
-        if options.list && !only_ignored {
-            println!("{suite}: test");
-        }
         Ok(options)
     }
 
     /// Whether a test is wanted.
     pub fn wants(&self, name: &str) -> bool {
-        self.filters.is_empty() || self.filters.iter().any(|filter| name.contains(filter.as_str()))
+        let matches = |filter: &String| if self.exact { name == filter } else { name.contains(filter) };
+        self.filters.is_empty() || self.filters.iter().any(matches)
     }
 }
 
 /// The outcomes of a run by name.
 pub type Outcomes = BTreeMap<String, Outcome>;
+
+/// Prints the totals in the format of Rust's test harness, and a skip marker if no test could run.
+pub fn print_result(outcomes: &Outcomes) {
+    let count = |wanted: fn(&Outcome) -> bool| outcomes.values().filter(|outcome| wanted(outcome)).count();
+    let passed = count(|outcome| *outcome == Outcome::Passed);
+    let failed = count(|outcome| matches!(outcome, Outcome::Failed(_)));
+    if let (0, Some(Outcome::Skipped(reason))) = (passed + failed, outcomes.values().next()) {
+        crate::skip::because(reason);
+    }
+    let verdict = if failed == 0 { "ok" } else { "FAILED" };
+    let skipped = outcomes.len() - passed - failed;
+    println!("test result: {verdict}. {passed} passed; {failed} failed; {skipped} ignored");
+}
 
 /// What failed and was skipped, line by line with the reason, and the counts per folder and in all.
 pub fn report(outcomes: &Outcomes) -> String {

@@ -6,18 +6,24 @@ use std::{
 /// The pause before an order is given again.
 const AGAIN: Duration = Duration::from_secs(3);
 
-/// Polls until `condition` holds, for at most `limit`; says whether it does.
+/// Bounds of the polling interval, which grows with the time waited so that concurrent tests leave the CPU free.
+const MIN_INTERVAL: Duration = Duration::from_millis(2);
+const MAX_INTERVAL: Duration = Duration::from_millis(25);
+
+/// Polls `condition` for at most `limit`. Returns whether it became true.
 #[must_use]
 pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool {
-    let deadline = Instant::now() + limit;
+    let start = Instant::now();
     loop {
+        // Sampled first: a thread that was descheduled past the deadline still gets a last check.
+        let waited = start.elapsed();
         if condition() {
             return true;
         }
-        if Instant::now() >= deadline {
+        if waited >= limit {
             return false;
         }
-        thread::sleep(Duration::from_millis(2));
+        thread::sleep((waited / 10).clamp(MIN_INTERVAL, MAX_INTERVAL));
     }
 }
 

@@ -1,7 +1,7 @@
 //! Reloads while clients ask: not one request fails.
 
 use super::{DEFAULTS, ask, cli, connect, reload, start_master};
-use crate::program::{Place, children, is_lb};
+use crate::process::program::{Place, children, needs_lb};
 use lb_harness::{Answering, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
@@ -30,6 +30,8 @@ fn under_load(place: &Place, texts: &[String]) {
                 Err(error) => failures.push(error.to_string()),
             }
             asked.fetch_add(1, Ordering::Relaxed);
+            // A reload yields the CPU to traffic, so clients that never pause would hold it up for minutes.
+            std::thread::sleep(std::time::Duration::from_millis(1));
         }
         failures
     };
@@ -55,7 +57,7 @@ fn under_load(place: &Place, texts: &[String]) {
     let current =
         |line: &str| line.split_once("CurrConns: ").and_then(|(_, rest)| rest.trim().parse::<u32>().ok());
     let connections = || cli(place, "show info").lines().find_map(current);
-    assert!(eventually(crate::program::LIMIT, || connections() == Some(0)), "{:?}", connections());
+    assert!(eventually(crate::process::program::LIMIT, || connections() == Some(0)), "{:?}", connections());
 }
 
 /// Servers, backends, binds and kinds of sections that come, change and go.
@@ -87,7 +89,7 @@ fn texts(place: &Place, mode: &str, check: &str, [one, two]: [SocketAddr; 2]) ->
 const CHECK: &str = " check inter 10ms fall 100";
 
 fn no_request_fails(mode: &str, check: &str) {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let servers = [Answering::start().unwrap(), Answering::start().unwrap()];

@@ -4,7 +4,7 @@ mod load;
 mod refused;
 mod state;
 
-use crate::program::{LIMIT, Place, Running, is_lb};
+use crate::process::program::{LIMIT, Place, Running, needs_lb};
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -85,7 +85,7 @@ pub(crate) fn start_master(place: &Place, text: &str) -> Running {
 
 #[test]
 fn one_process_takes_a_good_file_and_refuses_a_wrong_one() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -120,7 +120,7 @@ fn one_process_takes_a_good_file_and_refuses_a_wrong_one() {
 
 #[test]
 fn the_master_socket_tells_what_became_of_a_reload() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -143,7 +143,7 @@ fn the_master_socket_tells_what_became_of_a_reload() {
 
 #[test]
 fn addresses_come_and_go() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -171,7 +171,7 @@ fn addresses_come_and_go() {
 
 #[test]
 fn a_worker_without_rights_gets_files_and_sockets_from_its_monitor() {
-    if !is_lb() || !nix::unistd::geteuid().is_root() {
+    if !needs_lb() || !lb_harness::skip::unless_root() {
         return;
     }
     let place = Place::new();

@@ -1,7 +1,7 @@
 //! Reloads that fail at each of their steps: what runs stays as it is, with all that commands made of it.
 
 use super::{DEFAULTS, body, change_to, cli, reload, start_master};
-use crate::program::{LIMIT, Place, is_lb, open_files};
+use crate::process::program::{LIMIT, Place, needs_lb, open_files};
 use lb_harness::{Answering, eventually, loopback};
 use nix::sys::signal::Signal;
 use std::fs;
@@ -36,7 +36,7 @@ fn state(place: &Place) -> Vec<String> {
 
 #[test]
 fn a_failure_at_any_step_changes_nothing() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let server = Answering::start().unwrap();
@@ -120,7 +120,7 @@ fn limit(pid: i32, name: &str, to: &str) {
 
 #[test]
 fn without_descriptors_nothing_changes() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -180,7 +180,7 @@ impl Drop for Crowded {
 
 #[test]
 fn a_reload_needs_no_thread_more() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let server = Answering::start().unwrap();
@@ -194,8 +194,7 @@ fn a_reload_needs_no_thread_more() {
     let name = |task: fs::DirEntry| fs::read_to_string(task.path().join("comm")).unwrap_or_default();
     assert!(eventually(LIMIT, || tasks().any(|task| name(task) == "lb-drain\n")));
     let Some(_crowded) = Crowded::new(running.pid()) else {
-        eprintln!("skipped: needs leave to limit the threads of a process");
-        return;
+        return lb_harness::skip::because("cannot create a cgroup that limits threads");
     };
     // What would be read and compiled on a thread of its own is done on the one that there is; what checks is there already.
     let checked = format!(

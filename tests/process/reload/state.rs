@@ -1,10 +1,9 @@
 //! What servers, checks, lists and connections are after a reload.
 
 use super::{DEFAULTS, ask, body, change_to, cli, connect, start_master};
-use crate::program::{LIMIT, Place, is_lb};
+use crate::process::program::{LIMIT, Place, needs_lb};
 use lb_harness::{Answering, eventually, loopback};
 use std::io::Read;
-use std::time::Duration;
 
 /// Checks that the server sees: a connection that is all the check is reset before it is one.
 const SEEN: &str = " option tcp-check\n tcp-check send x\n";
@@ -23,7 +22,7 @@ fn server(place: &Place, name: &str) -> (String, String) {
 
 #[test]
 fn health_and_weight_outlive_reloads() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -50,7 +49,7 @@ fn health_and_weight_outlive_reloads() {
 
 #[test]
 fn a_state_file_is_for_servers_that_are_new() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -78,20 +77,16 @@ fn a_state_file_is_for_servers_that_are_new() {
     assert_eq!((server(&place, "t").1, server(&place, "u").1), ("7".to_owned(), "1".to_owned()));
 }
 
-/// Connections that checks made while this many reloads went by.
-fn checks_during(backend: &Answering, reloads: impl Fn()) -> usize {
-    let before = backend.accepted();
-    reloads();
-    let end = std::time::Instant::now() + Duration::from_millis(600);
-    while std::time::Instant::now() < end {
-        std::thread::sleep(Duration::from_millis(10));
-    }
+/// Counts the checks of `backend` while `clock`, which has the same interval, gets twenty.
+fn checks_beside(backend: &Answering, clock: &Answering) -> usize {
+    let (before, end) = (backend.accepted(), clock.accepted() + 20);
+    assert!(eventually(LIMIT, || clock.accepted() >= end));
     backend.accepted() - before
 }
 
 #[test]
 fn nothing_is_checked_twice_and_what_is_gone_no_more() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let (stays, goes) = (Answering::start().unwrap(), Answering::start().unwrap());
@@ -107,15 +102,16 @@ fn nothing_is_checked_twice_and_what_is_gone_no_more() {
     let with = text(&format!(" server g {} check inter 30ms\n", goes.address()));
     let _running = start_master(&place, &with);
     assert!(eventually(LIMIT, || stays.accepted() > 3 && goes.accepted() > 3));
-    let alone = checks_during(&stays, || ());
     for _ in 0..20 {
         change_to(&place, &text(""));
         change_to(&place, &with);
     }
-    change_to(&place, &text(""));
-    let after = checks_during(&stays, || ());
-    assert!(after <= alone * 2 + 4 && after > 0, "{after} checks, {alone} before the reloads");
-    assert_eq!(checks_during(&goes, || ()), 0, "a server that is gone is checked no more");
+    // A server that is new in the last reload cannot have a duplicate check task.
+    let clock = Answering::start().unwrap();
+    change_to(&place, &text(&format!(" server c {} check inter 30ms\n", clock.address())));
+    let checks = checks_beside(&stays, &clock);
+    assert!((1..=30).contains(&checks), "{checks} checks beside 20 of a new server");
+    assert_eq!(checks_beside(&goes, &clock), 0, "a server that is gone is checked no more");
     // It is again when it comes back.
     change_to(&place, &with);
     let before = goes.accepted();
@@ -124,7 +120,7 @@ fn nothing_is_checked_twice_and_what_is_gone_no_more() {
 
 #[test]
 fn a_server_is_checked_although_reloads_are_faster() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let backend = Answering::start().unwrap();
@@ -148,7 +144,7 @@ fn a_server_is_checked_although_reloads_are_faster() {
 
 #[test]
 fn lists_of_commands_stay_until_their_file_changes() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let place = Place::new();
@@ -172,7 +168,7 @@ fn lists_of_commands_stay_until_their_file_changes() {
 
 #[test]
 fn hard_stop_after_ends_what_the_old_plan_left() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let backend = Answering::start().unwrap();
@@ -205,7 +201,7 @@ fn hard_stop_after_ends_what_the_old_plan_left() {
 
 #[test]
 fn servers_that_commands_add_are_checked_and_carry_traffic() {
-    if !is_lb() {
+    if !needs_lb() {
         return;
     }
     let backend = Answering::start().unwrap();

@@ -1,6 +1,6 @@
 //! An ACME server of the tests' own, written from RFC 8555.
 
-use crate::authority::Authority;
+use crate::tls::authority::Authority;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use openssl::hash::{MessageDigest, hash};

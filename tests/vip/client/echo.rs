@@ -1,6 +1,6 @@
 //! UDP echo at the virtual addresses: every host answers where its kernel lets it, whatever becomes of lb.
 
-use crate::world::{VIP, VIP6, World};
+use crate::vip::world::{VIP, VIP6, World};
 use socket2::{Domain, Socket, Type};
 use std::io::ErrorKind;
 use std::net::{IpAddr, SocketAddr, UdpSocket};

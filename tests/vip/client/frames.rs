@@ -1,6 +1,6 @@
 //! What the client asks neighbours, as frames, and what answers say. Pure.
 
-use crate::world::{CLIENT, CLIENT_MAC, CLIENT6, Mac, VIP, VIP6};
+use crate::vip::world::{CLIENT, CLIENT_MAC, CLIENT6, Mac, VIP, VIP6};
 use std::net::Ipv6Addr;
 
 const EVERYBODY: Mac = [0xff; 6];

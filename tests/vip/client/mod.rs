@@ -8,7 +8,7 @@ mod neighbours;
 pub(crate) use echo::Echo;
 pub(crate) use neighbours::Claims;
 
-use crate::world::{VIP, VIP6, World};
+use crate::vip::world::{VIP, VIP6, World};
 use lb_harness::glance;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex};

@@ -1,8 +1,8 @@
 //! Who answers for the address at the same time: all are asked every 5 ms, by ARP, NDP and ICMP of both families.
 
 use super::frames::{KINDS, Kind, claim, echoes, solicitation, who_has};
-use crate::sys::{ALL, frames_on};
-use crate::world::{Mac, mac};
+use crate::vip::sys::{ALL, frames_on};
+use crate::vip::world::{Mac, mac};
 use nix::sys::socket::{
     AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockProtocol, SockType, bind, recvmsg, sendto,
     setsockopt, socket, sockopt,

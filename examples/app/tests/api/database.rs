@@ -1,6 +1,6 @@
 //! The databases under the program.
 
-use lb_harness::{Launch, Proxy, debian, loopback};
+use lb_harness::{Launch, Proxy, loopback, skip};
 use nix::unistd::{Uid, User, chown};
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt as _;
@@ -36,8 +36,7 @@ impl Example {
     fn launch(addr: SocketAddr, folder: &Path) -> Option<Proxy> {
         let program = Path::new(env!("CARGO_BIN_EXE_lb-example-app")).with_file_name("lb-example-db");
         if !program.is_file() {
-            assert!(!debian::demanded(), "lb-example-db is not built");
-            eprintln!("skipped: lb-example-db is not built (cargo test --workspace builds it)");
+            skip::missing_tool("lb-example-db is not built (cargo test --workspace builds it)");
             return None;
         }
         let launch = Launch::server(program).env("DB_PASSWORD", PASSWORD).listening_on(addr);
@@ -57,8 +56,7 @@ impl PostgreSql {
     /// Nothing when it is not installed.
     pub fn start() -> Option<Self> {
         let Some(programs) = programs() else {
-            assert!(!debian::demanded(), "not installed: postgres (apt-get install postgresql)");
-            eprintln!("skipped: not installed: postgres (apt-get install postgresql)");
+            skip::missing_tool("not installed: postgres (apt-get install postgresql)");
             return None;
         };
         let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());

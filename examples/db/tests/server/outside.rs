@@ -1,22 +1,11 @@
 //! Other programs against the server. Without them, each says so and is skipped.
 
 use crate::{Database, PASSWORD};
-use lb_harness::debian::{self, Tool};
+use lb_harness::debian;
 use lb_harness::{Launch, eventually, loopback};
 use std::path::PathBuf;
 use std::process::{Command, Output};
 use std::time::Duration;
-
-/// The program, or a word about its absence.
-fn find(tool: Tool) -> Option<PathBuf> {
-    let [program] = debian::find_all([tool])
-        .inspect_err(|missing| {
-            assert!(!debian::demanded(), "{missing}");
-            eprintln!("skipped: {missing}");
-        })
-        .ok()?;
-    Some(program)
-}
 
 fn run(database: &Database, program: PathBuf, arguments: &[&str]) -> Output {
     Command::new(program)
@@ -29,7 +18,7 @@ fn run(database: &Database, program: PathBuf, arguments: &[&str]) -> Output {
 
 #[test]
 fn psql_works() {
-    let Some(psql) = find(debian::PSQL) else { return };
+    let Some(psql) = debian::PSQL.require() else { return };
     let database = Database::start(&[]);
     let script = "CREATE TABLE n (a BIGINT, b TEXT); INSERT INTO n VALUES (1, 'one'), (2, NULL); SELECT a, b FROM n ORDER BY a; DELETE FROM n WHERE a = 1";
     let done = run(&database, psql.clone(), &["-X", "-v", "ON_ERROR_STOP=1", "-A", "notes", "-c", script]);
@@ -60,7 +49,7 @@ fn psql_works() {
 
 #[test]
 fn pg_isready_says_yes_and_then_no() {
-    let Some(pg_isready) = find(debian::PG_ISREADY) else { return };
+    let Some(pg_isready) = debian::PG_ISREADY.require() else { return };
     let mut database = Database::start(&[]);
     assert_eq!(run(&database, pg_isready.clone(), &[]).status.code(), Some(0));
     database.program.stop();
@@ -69,7 +58,7 @@ fn pg_isready_says_yes_and_then_no() {
 
 #[test]
 fn haproxys_check_finds_it_well_and_then_not() {
-    let Some(haproxy) = find(debian::HAPROXY) else { return };
+    let Some(haproxy) = debian::HAPROXY.require() else { return };
     let mut database = Database::start(&[]);
     let front = loopback::free_port().unwrap();
     let config = format!(

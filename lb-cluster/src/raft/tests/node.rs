@@ -3,7 +3,7 @@ use crate::state::{Decision, Member, NodeId, Outcome, Proposal, RequestId};
 use crate::transport::keygen::Authority;
 use crate::transport::{Credentials, Identity};
 use lb_core::admin::{By, Change};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
@@ -26,8 +26,9 @@ struct Cluster {
 impl Cluster {
     fn new(size: u8) -> Self {
         let member = |host: u8| {
-            let free = TcpListener::bind((Ipv4Addr::new(127, 0, 0, host), 0)).unwrap();
-            Member { name: format!("lb{host}"), address: free.local_addr().unwrap(), witness: false }
+            let address =
+                (Ipv4Addr::new(127, 0, 0, host), lb_harness::loopback::free_port().unwrap().port()).into();
+            Member { name: format!("lb{host}"), address, witness: false }
         };
         let listed = (1..=size).map(member).collect::<Vec<_>>();
         let nodes = listed.iter().map(|_| None).collect();
@@ -165,7 +166,7 @@ async fn three_nodes_elect_lose_and_elect_again() {
 
     // A change through a node that does not lead is on all of them.
     let follower = (first + 1) % 3;
-    assert_eq!(cluster.node(follower).propose(weight(1)).await.unwrap(), Outcome::Done);
+    cluster.decide(follower, &weight(1)).await;
     cluster.until(|cluster| cluster.running().all(|(_, node)| has(node, &weight(1))).then_some(())).await;
     let leader = cluster.leader().await;
     cluster.node(leader).read_barrier().await.unwrap();
@@ -176,7 +177,7 @@ async fn three_nodes_elect_lose_and_elect_again() {
     let second = cluster.leader().await;
     assert_ne!(second, first);
     assert!(cluster.node(second).status().term > term);
-    assert_eq!(cluster.node(second).propose(weight(2)).await.unwrap(), Outcome::Done);
+    cluster.decide(second, &weight(2)).await;
 
     // It comes back with what it had, and hears what it missed.
     cluster.start(first).await;

@@ -3,6 +3,7 @@
 
 use super::frames::{ARP, IPV6, announcements, claim};
 use super::{GuardKind, Kernel, Linux, Placed};
+use lb_harness::{debian, skip};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::socket::{
     AddressFamily, MsgFlags, SockFlag, SockProtocol, SockType, bind, recv, sendto, socket,
@@ -25,22 +26,18 @@ fn sh(command: &str) {
 
 /// Runs it in a namespace with a pair of interfaces, `near` and `far`; or says why not.
 fn in_a_namespace(test: impl FnOnce() + Send + 'static) {
-    let there = |tool: &str| Command::new(tool).arg("-V").output().is_ok();
-    if !nix::unistd::geteuid().is_root() || !there("ip") || !there("nft") {
-        eprintln!("skipped: needs root, ip and nft");
+    if debian::require_all([debian::IP, debian::NFT]).is_none() || !skip::unless_root() {
         return;
     }
     let work = || {
         if let Err(error) = unshare(CloneFlags::CLONE_NEWNET) {
-            eprintln!("skipped: no network namespace can be made: {error}");
-            return;
+            return skip::because(format_args!("cannot create a network namespace: {error}"));
         }
         let wire = "ip link add near type veth peer name far; ip link set near up; ip link set far up
             nft 'add table netdev probe; add chain netdev probe out { type filter hook egress device near priority 0; }'
             nft delete table netdev probe";
         if !Command::new("sh").args(["-ec", wire]).status().is_ok_and(|status| status.success()) {
-            eprintln!("skipped: no pair of interfaces or netdev table can be made here");
-            return;
+            return skip::missing_tool("cannot create a veth pair or a netdev table");
         }
         test();
     };

@@ -14,7 +14,6 @@
 //! Where HAProxy 3.2 is at hand (`tests/oracle` at the top of the repository fetches it) the record is compared with it;
 //! `LB_DEMAND_TOOLS=1`: fails where it isn't.
 //! `LB_MESSAGES_RECORD=1` writes the answers anew and keeps the reasons; a difference without one gets `?`, which fails.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 #[path = "../shared/oracle.rs"]
 mod oracle;
@@ -138,8 +137,9 @@ fn without_pid(line: &str) -> String {
 
 fn haproxy() -> Option<PathBuf> {
     let program = oracle::program();
-    let demanded = env::var_os("LB_DEMAND_TOOLS").is_some();
-    assert!(program.is_some() || !demanded, "HAProxy is missing: tests/oracle fetches it");
+    if program.is_none() {
+        lb_harness::skip::missing_tool("not installed: haproxy (tests/oracle)");
+    }
     program
 }
 
@@ -150,7 +150,7 @@ fn recording() -> bool {
 #[test]
 fn the_parser_says_what_is_written_down() {
     if recording() {
-        return;
+        return lb_harness::skip::because("the record is being rewritten");
     }
     let mut wrong = String::new();
     let mut count = 0;

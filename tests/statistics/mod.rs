@@ -1,6 +1,5 @@
 //! Statistics beside HAProxy's after the same 10,000 mixed requests: `show stat` column by column, the exporters field by
 //! field, and the names that the common dashboard asks for.
-#![allow(clippy::unwrap_used)]
 
 mod stand;
 
@@ -10,16 +9,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 fn lb() -> &'static Path {
-    Path::new(env!("CARGO_BIN_EXE_lb"))
+    Path::new(crate::lb())
 }
 
 fn haproxy() -> Option<PathBuf> {
-    let found = debian::HAPROXY.find();
-    if found.is_none() {
-        assert!(!debian::demanded(), "haproxy is missing");
-        println!("haproxy is missing: nothing to compare with");
-    }
-    found
+    debian::HAPROXY.require()
 }
 
 /// Columns that are not compared, and why; the rest is equal to the last digit.

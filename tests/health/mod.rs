@@ -13,9 +13,5 @@ type Done = Result<(), Box<dyn Error>>;
 
 /// haproxy, and why there is none; then lb.
 fn programs() -> (Option<PathBuf>, PathBuf) {
-    let haproxy = debian::HAPROXY.find();
-    if haproxy.is_none() {
-        println!("haproxy is not installed: lb is measured alone");
-    }
-    (haproxy, PathBuf::from(env!("CARGO_BIN_EXE_lb")))
+    (debian::HAPROXY.require(), PathBuf::from(crate::lb()))
 }

@@ -2,7 +2,6 @@
 //!
 //! Their clients note who answered when. What must never be seen: an answer of one node after another has answered, without
 //! a hand-over back; a failure outside of a change of holders.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod alone;
 mod far;

@@ -2,7 +2,6 @@
 //! limits, threads.
 //!
 //! `PROCESS_TEST_PROGRAM=target/oracle/bin/haproxy` runs the same tests on HAProxy 3.2, except those of what only lb has.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod background;
 mod drain;

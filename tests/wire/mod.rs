@@ -3,20 +3,18 @@
 //! `records/` holds the cases, written down from HAProxy 3.2; [`format`] says how to read them. The tests
 //! replay each case against lb and want the same bytes, the same connection ends, the same log fields.
 //!
-//! | environment | what `cargo test --release --test wire` does more |
+//! | environment | effect on `./tests/run --test wire` |
 //! |---|---|
-//! | `LB_WIRE_CHECK_ORACLE=1` | fails unless haproxy is there and still gives the record |
 //! | `LB_WIRE_RECORD=1` | writes the record anew from haproxy; `=new`: only for cases that have none |
 //! | `LB_WIRE_CASE=text` | runs only the cases whose name contains the text, pending ones too |
 //! | `LB_WIRE_DIFFS=file` | writes the differences of lb into this file |
-//! | `LB_WIRE_MUTANTS=number` | makes so many new cases out of the old by chance, and compares haproxy and lb on them |
+//! | `LB_WIRE_MUTANTS=number` | with `--ignored`: how many mutated cases haproxy and lb are compared on (500) |
 //! | `LB_WIRE_SEED=number` | chance begins here; without it, at the time |
 //! | `LB_PROGRAM=path` | takes this lb instead of the one just built |
 //! | `HAPROXY_PROGRAM=path` | takes this haproxy instead of that of `tests/oracle` |
 //!
 //! `pending.txt` names the cases that lb does not match yet. A case that is not named there must match. The name `%B` there
 //! says that the byte counts of log lines are not compared yet.
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod case;
 mod format;
@@ -34,14 +32,13 @@ use records::Records;
 use std::{collections::HashSet, env, path::PathBuf};
 
 /// HAProxy 3.2, or what `HAPROXY_PROGRAM` names.
-fn oracle() -> PathBuf {
-    let usual = || debian::HAPROXY.find().expect("tests/oracle fetches HAProxy 3.2");
-    env::var_os("HAPROXY_PROGRAM").map_or_else(usual, PathBuf::from)
+fn oracle() -> Option<PathBuf> {
+    env::var_os("HAPROXY_PROGRAM").map(PathBuf::from).or_else(|| debian::HAPROXY.require())
 }
 
 /// The program under test, or what `LB_PROGRAM` names.
 fn lb() -> PathBuf {
-    env::var_os("LB_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into()).into()
+    crate::lb().into()
 }
 
 /// Cases in which haproxy's answer depends on how much of the request its first read finds: the record has one of two.
@@ -57,7 +54,7 @@ fn switch(name: &str) -> bool {
 #[test]
 fn lb_does_what_the_record_says() {
     if switch("LB_WIRE_RECORD") {
-        return;
+        return lb_harness::skip::because("the record is being rewritten");
     }
     let records = Records::load();
     let pending = pending::Pending::load(&records);
@@ -80,19 +77,14 @@ fn lb_does_what_the_record_says() {
 #[test]
 fn haproxy_still_gives_the_record() {
     let record = switch("LB_WIRE_RECORD");
-    let check = switch("LB_WIRE_CHECK_ORACLE") && !record;
-    if !record && !check {
-        println!("skipped: set LB_WIRE_CHECK_ORACLE=1 to compare the record with haproxy");
-        return;
-    }
-    let program = oracle();
+    let Some(program) = oracle() else { return };
     let version =
         play::haproxy_version(&program).expect("haproxy must be there to check or write the record");
     let mut records = Records::load();
     if record && env::var("LB_WIRE_RECORD").as_deref() != Ok("new") {
         records.forget();
     }
-    let chosen = records.chosen().into_iter().filter(|case| check || case.record.is_none());
+    let chosen = records.chosen().into_iter().filter(|case| !record || case.record.is_none());
     let chosen: Vec<&case::Case> = chosen.collect();
     let haproxy = Program { side: Side::Oracle, path: &program, quiet: play::RECORD_QUIET };
     let mut results = haproxy.play(&records, &chosen, &|_| false);
@@ -117,12 +109,11 @@ fn haproxy_still_gives_the_record() {
 }
 
 #[test]
+#[ignore = "a campaign with a new seed each time"]
 fn lb_and_haproxy_agree_on_mutants() {
-    let Some(number) = env::var("LB_WIRE_MUTANTS").ok().and_then(|text| text.parse().ok()) else {
-        println!("skipped: set LB_WIRE_MUTANTS to the number of cases to make");
-        return;
-    };
-    let differences = mutants::differences(&Records::load(), &oracle(), &lb(), number, mutants::seed());
+    let Some(oracle) = oracle() else { return };
+    let number = env::var("LB_WIRE_MUTANTS").map_or(500, |text| text.parse().unwrap());
+    let differences = mutants::differences(&Records::load(), &oracle, &lb(), number, mutants::seed());
     assert!(differences.is_empty(), "\n{differences}");
 }
 

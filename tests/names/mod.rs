@@ -90,7 +90,7 @@ fn follow(names: usize) -> Done {
     for name in 0..names {
         config.push_str(&format!(" server s{name} n{name}.test:80\n"));
     }
-    let _proxy = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(front).start()?;
+    let _proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     for moves in 0..3 {
         say(moves);
         let mut wrong = Vec::new();
@@ -113,7 +113,7 @@ fn follow(names: usize) -> Done {
 /// when they come no more. haproxy does the same, where it is installed.
 #[test]
 fn hosts_of_services_come_with_their_addresses() -> Done {
-    for program in debian::HAPROXY.find().into_iter().chain([env!("CARGO_BIN_EXE_lb").into()]) {
+    for program in debian::HAPROXY.require().into_iter().chain([crate::lb().into()]) {
         located(&program).map_err(|error| format!("{}: {error}", program.display()))?;
     }
     Ok(())

@@ -1,5 +1,4 @@
 //! Features in combination, as clients and outside services see them.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, clippy::panic)]
 
 mod acme;
 mod admission;
@@ -11,5 +10,3 @@ mod operation;
 mod outbound;
 mod packaged;
 mod registries;
-#[path = "../support/mod.rs"]
-mod support;

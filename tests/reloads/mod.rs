@@ -1,7 +1,6 @@
 //! Reloads and handovers under a steady load: what clients see, what they cost, and what they leave behind.
 //!
 //! The plain run takes a small dose; `just reloads` the whole, with 5,000 requests per second, and prints its measurements.
-#![allow(clippy::unwrap_used)]
 
 mod handover;
 mod load;

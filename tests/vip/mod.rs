@@ -4,8 +4,6 @@
 //! `just bench-vip` prints the outages of many rounds, and keepalived's beside them; `just farm`, `moves`, `starve`, `under-load`, `soak`,
 //! `flap`, `stranger` and `versions` run one campaign each, for as many seconds as `LB_VIP_SECONDS` says.
 
-#![allow(clippy::unwrap_used, clippy::panic)]
-
 mod client;
 mod farm;
 mod fault;

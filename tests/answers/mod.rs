@@ -11,6 +11,7 @@ use peer::Peer;
 use std::error::Error;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{env, fs};
 
@@ -79,13 +80,13 @@ fn judge(file: &str) -> Done {
     let text = fs::read_to_string(&path)?;
     let cases = case::read(&text)?;
     if env::var_os("LB_RECORD").is_some() {
-        let haproxy = debian::HAPROXY.find().ok_or("no haproxy to record from")?;
+        let haproxy = debian::HAPROXY.require().ok_or("no haproxy to record from")?;
         let seen = run(&haproxy, &cases.iter().collect::<Vec<_>>())?;
         return Ok(fs::write(&path, case::write(&text, &seen))?);
     }
     let mut wrong = String::new();
-    let haproxy = debian::HAPROXY.find().map(|program| (program, TRIES));
-    let lb = PathBuf::from(env!("CARGO_BIN_EXE_lb"));
+    let haproxy = debian::HAPROXY.require().map(|program| (program, TRIES));
+    let lb = PathBuf::from(crate::lb());
     for (program, tries) in haproxy.into_iter().chain([(lb.clone(), 1)]) {
         for (case, seen) in unexpected(&program, cases.iter().collect(), tries)? {
             if program == lb && PENDING.lines().any(|name| name == case.name) {
@@ -130,13 +131,15 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Seen>, Box<dyn Error>> {
         &format!("global\n    log {} local0 debug\n", syslog.addr()),
         1,
     );
-    let mut peers = Vec::new();
+    let (mut peers, pid) = (Vec::new(), Arc::new(OnceLock::new()));
     for (case, index) in cases.iter().zip(0..) {
-        let peer = Peer::start(case)?;
+        let peer = Peer::start(case, Arc::clone(&pid))?;
         config.push_str(&case.backend(index, peer.addr()));
         peers.push(peer);
     }
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
+    // HAProxy is never idle while it polls for the rest of a SOCKS4 reply.
+    let _ = pid.set((program == Path::new(crate::lb())).then(|| proxy.pid()));
     let lines = || case::sorted(&syslog.lines(), cases.len());
     let recording = env::var_os("LB_RECORD").is_some();
     if recording {

@@ -1,6 +1,5 @@
 //! The whole system of `examples/`, as `./examples/run` starts it: tiers that end under load, a database that is killed
 //! in mid-write, a browser. `just stack` runs the long form, beside haproxy with the same file.
-#![allow(clippy::unwrap_used)]
 
 mod browser;
 mod demo;
@@ -8,7 +7,7 @@ mod load;
 mod notes;
 mod postgresql;
 
-use demo::{Demo, LIMIT, proxies};
+use demo::{Demo, LIMIT, proxies, proxy};
 use lb_harness::{ask, eventually};
 use load::Load;
 use std::path::Path;
@@ -58,7 +57,7 @@ fn all_of_it_starts_works_and_leaves_nothing() {
 
 #[test]
 fn under_load_a_tier_that_is_told_to_end_costs_nothing_and_one_that_is_killed_little() {
-    let Some(demo) = Demo::start(&proxies()[0]) else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
     let load = Load::start(demo.address("SITE"));
     for tier in ["web1", "app1"] {
         demo.end("--stop", tier);
@@ -74,7 +73,7 @@ fn under_load_a_tier_that_is_told_to_end_costs_nothing_and_one_that_is_killed_li
 
 #[test]
 fn the_site_moves_on_when_the_balancer_that_holds_it_is_killed() {
-    let Some(demo) = Demo::start(&proxies()[0]) else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
     let mut holder = None;
     let mut all_say = || {
         assert!(eventually(LIMIT, || {
@@ -94,7 +93,11 @@ fn the_site_moves_on_when_the_balancer_that_holds_it_is_killed() {
     let socket = demo.file(&format!("{second}.sock"));
     assert_eq!(lb_harness::command(&socket, "set server pages/web1 weight 1", LIMIT).unwrap().trim(), "");
     assert!(!demo.try_tell("--kill", "nobody").status.success());
-    // On the new one nothing fails.
+    // The application's database connections ended with the old holder. Once they are back, nothing fails.
+    let api_works =
+        || ask(demo.address("SITE"), "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200);
+    let apps_are_up = || ["app1", "app2"].iter().all(|app| demo.is_well("notebook", app));
+    assert!(eventually(LIMIT, || (0..20).all(|_| api_works()) && apps_are_up()), "{}", demo.said());
     let load = Load::start(demo.address("SITE"));
     assert!(eventually(LIMIT, || load.served() > 100));
     assert_eq!(load.end().1, [""; 0]);
@@ -102,7 +105,7 @@ fn the_site_moves_on_when_the_balancer_that_holds_it_is_killed() {
 
 #[test]
 fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
-    let Some(demo) = Demo::start(&proxies()[0]) else { return };
+    let Some(demo) = Demo::start(&proxy()) else { return };
     let site = demo.address("SITE");
     let writers = notes::Writers::start(site);
     assert!(eventually(LIMIT, || writers.acknowledged() >= 50));
@@ -147,7 +150,7 @@ fn judge() {
                 begun.len(),
                 others.len()
             );
-            if *proxy == proxies()[0] {
+            if *proxy == demo::proxy() {
                 assert_eq!(stopped, [""; 0]);
                 assert_eq!(others.first(), None);
             }

@@ -6,7 +6,6 @@
 //! | `LB_OPERATIONS=number` | so many, in place of 4,000 |
 //! | `LB_SEED=number` | other ones than those that each run of the tests has |
 //! | `LB_PROGRAM=path` | with this lb instead of the one just built |
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod invent;
 mod shards;
@@ -62,14 +61,8 @@ fn shrink(stages: &mut [Stage; 2], mut steps: Vec<Step>) -> Vec<Step> {
 
 #[test]
 fn tables_hold_what_haproxys_hold() {
-    let [oracle] = match debian::find_all([debian::HAPROXY]) {
-        Ok(found) => found,
-        Err(missing) => {
-            assert!(!debian::demanded(), "{missing}");
-            return println!("skipped: {missing}");
-        }
-    };
-    let lb = env::var_os("LB_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into());
+    let Some(oracle) = debian::HAPROXY.require() else { return };
+    let lb = crate::lb();
     let (seed, count) = (number("LB_SEED", 1), number("LB_OPERATIONS", 4000) as usize);
     println!("LB_SEED={seed} LB_OPERATIONS={count}");
     let mut stages = [oracle, lb.into()].map(|program| Stage::start(&program).expect("it runs"));

@@ -1,9 +1,9 @@
 //! TLS on both sides of lb, as clients and servers see it.
 
-mod acme;
-mod authority;
+pub(crate) mod acme;
+pub(crate) mod authority;
 mod certificates;
-mod client;
+pub(crate) mod client;
 mod early;
 mod hosts;
 mod made;
@@ -27,7 +27,7 @@ const CLOSING: &str = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 
 /// Starts lb with `sections` behind the defaults.
 fn start(sections: &str, ready: SocketAddr) -> Result<Proxy, Box<dyn Error>> {
-    let launch = Launch::server(env!("CARGO_BIN_EXE_lb")).config(&format!("{DEFAULTS}{sections}"));
+    let launch = Launch::server(crate::lb()).config(&format!("{DEFAULTS}{sections}"));
     Ok(launch.listening_on(ready).start()?)
 }
 
@@ -262,7 +262,7 @@ fn maxsslrate_holds_for_clients_that_come_together() -> Done {
         socket.display(),
         own.display()
     );
-    let _proxy = Launch::server(env!("CARGO_BIN_EXE_lb")).config(&config).listening_on(at).start()?;
+    let _proxy = Launch::server(crate::lb()).config(&config).listening_on(at).start()?;
     let clients: Vec<_> =
         (0..8).map(|_| std::thread::spawn(move || Client::default().connect(at).is_ok())).collect();
     assert!(clients.into_iter().all(|client| client.join().is_ok_and(|served| served)));

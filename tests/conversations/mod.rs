@@ -6,7 +6,6 @@
 //! | `LB_CONVERSATIONS=number` | so many, in place of 2,000 |
 //! | `LB_SEED=number` | other ones than those that each run of the tests has |
 //! | `LB_PROGRAM=path` | with this lb instead of the one just built |
-#![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod heard;
 mod invent;
@@ -16,8 +15,6 @@ mod peer;
 mod shrink;
 mod sites;
 mod stage;
-#[path = "../support/mod.rs"]
-mod support;
 
 use known::Known;
 use lb_harness::{Chance, debian};
@@ -99,14 +96,8 @@ fn differences(programs: &[PathBuf; 2], conversations: &[Conversation]) -> Vec<(
 
 #[test]
 fn lb_says_what_haproxy_says() {
-    let [oracle] = match debian::find_all([debian::HAPROXY]) {
-        Ok(found) => found,
-        Err(missing) => {
-            assert!(!debian::demanded(), "{missing}");
-            return println!("skipped: {missing}");
-        }
-    };
-    let lb = env::var_os("LB_PROGRAM").unwrap_or_else(|| env!("CARGO_BIN_EXE_lb").into());
+    let Some(oracle) = debian::HAPROXY.require() else { return };
+    let lb = crate::lb();
     let programs = [oracle, lb.into()];
     let (seed, count) = (number("LB_SEED", 1), number("LB_CONVERSATIONS", 2000) as usize);
     println!("LB_SEED={seed} LB_CONVERSATIONS={count}");

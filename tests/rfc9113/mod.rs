@@ -67,17 +67,10 @@ fn hold(program: &Path, is_lb: bool) -> Done {
 
 #[test]
 fn what_haproxy_makes_of_them() -> Done {
-    match debian::find_all([debian::HAPROXY]) {
-        Ok([haproxy]) => hold(&haproxy, false),
-        Err(missing) if debian::demanded() => Err(missing.into()),
-        Err(missing) => {
-            println!("skipped, {missing}");
-            Ok(())
-        }
-    }
+    debian::HAPROXY.require().map_or(Ok(()), |haproxy| hold(&haproxy, false))
 }
 
 #[test]
 fn what_lb_makes_of_them() -> Done {
-    hold(Path::new(env!("CARGO_BIN_EXE_lb")), true)
+    hold(Path::new(crate::lb()), true)
 }

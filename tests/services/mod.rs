@@ -12,7 +12,6 @@ mod postgresql;
 mod redis;
 mod service;
 
-use lb_harness::debian;
 use lb_harness::{Launch, Proxy, loopback};
 use std::error::Error;
 use std::io::Write;
@@ -26,10 +25,10 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// Says that a test is left out; an error where it must not be.
+/// Marks the test as skipped because a program is missing.
 fn absent(missing: String) -> Done {
-    println!("skipped, {missing}");
-    if debian::demanded() { Err(missing.into()) } else { Ok(()) }
+    lb_harness::skip::missing_tool(missing);
+    Ok(())
 }
 
 /// lb in front of a service, at an address and at a unix socket of it.
@@ -43,7 +42,7 @@ fn relay(service: SocketAddr, socket: &Path) -> Result<(Proxy, [SocketAddr; 2]),
         fronts[1],
         socket.display()
     );
-    let launch = Launch::new(env!("CARGO_BIN_EXE_lb")).config(&config);
+    let launch = Launch::new(crate::lb()).config(&config);
     Ok((launch.listening_on(fronts[0]).listening_on(fronts[1]).start()?, fronts))
 }
 

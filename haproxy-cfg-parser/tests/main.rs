@@ -1,0 +1,7 @@
+//! The parser's integration tests, in one binary so that they are linked once.
+#![allow(clippy::unwrap_used, clippy::expect_used)]
+
+mod cases;
+mod laws;
+mod messages;
+mod model;

@@ -1,0 +1,1 @@
+//! Intentionally empty. `Cargo.toml` gives the reason.

@@ -1,0 +1,36 @@
+//! Reporting of tests that cannot run on this machine.
+//!
+//! Rust's test harness has no way to skip a test at run time. A test therefore prints a marker and returns, and
+//! `./tests/run` counts it as skipped instead of passed. A test that fails after printing the marker still fails.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+
+/// Start of the line that marks a test as skipped. The reason follows.
+pub const MARKER: &str = "SKIPPED: ";
+
+/// Marks the current test as skipped because a program is not installed.
+///
+/// # Panics
+/// Under `LB_DEMAND_TOOLS=1`, where every program must be present.
+#[track_caller]
+pub fn missing_tool(reason: impl Display) {
+    assert!(!crate::debian::demanded(), "LB_DEMAND_TOOLS=1: {reason}");
+    because(reason);
+}
+
+/// Marks the current test as skipped for a reason that no package can remove, such as a missing kernel feature.
+pub fn because(reason: impl Display) {
+    // Unlike `eprintln!`, this bypasses output capture, so plain `cargo test` shows the line too.
+    let _ = io::stderr().write_all(format!("{MARKER}{reason}\n").as_bytes());
+}
+
+/// Returns true if the process runs as root. Otherwise acts like [`missing_tool`].
+#[must_use]
+pub fn unless_root() -> bool {
+    let is_root = nix::unistd::geteuid().is_root();
+    if !is_root {
+        missing_tool("needs root");
+    }
+    is_root
+}

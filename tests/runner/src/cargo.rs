@@ -1,0 +1,120 @@
+//! Building the test binaries with Cargo.
+
+use crate::Result;
+use crate::options::Options;
+use crate::test::Invocation;
+use serde_json::Value;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// The binary whose top-level modules are suites of their own (`tests/main.rs`).
+const SUITES: &str = "suites";
+
+/// A test binary.
+#[derive(Debug)]
+pub struct Binary {
+    /// Runs the binary in its package's directory, as Cargo does.
+    pub invocation: Invocation,
+    /// Text before the names of its tests.
+    pub prefix: String,
+}
+
+#[derive(Debug)]
+struct Package {
+    id: String,
+    name: String,
+    directory: PathBuf,
+    has_library: bool,
+}
+
+/// The members of the workspace.
+#[derive(Debug)]
+pub struct Workspace {
+    packages: Vec<Package>,
+}
+
+impl Workspace {
+    /// Reads the workspace of the current directory.
+    pub fn read() -> Result<Self> {
+        let metadata: Value =
+            serde_json::from_str(&cargo(&["metadata", "--format-version=1", "--no-deps"])?)?;
+        let package = |package: &Value| Package {
+            id: text(&package["id"]).into(),
+            name: text(&package["name"]).into(),
+            directory: Path::new(text(&package["manifest_path"])).with_file_name(""),
+            has_library: items(&package["targets"]).any(|target| target["kind"][0] == "lib"),
+        };
+        Ok(Self { packages: items(&metadata["packages"]).map(package).collect() })
+    }
+
+    /// Builds the tests and returns the binaries of the selected packages.
+    pub fn build(&self, options: &Options) -> Result<Vec<Binary>> {
+        if let Some(name) =
+            options.packages.iter().find(|name| self.packages.iter().all(|p| p.name != **name))
+        {
+            return Err(format!("the workspace has no package '{name}'").into());
+        }
+        let is_selected =
+            |package: &Package| options.packages.is_empty() || options.packages.contains(&package.name);
+        let mut arguments = vec!["test", "--no-run", "--message-format=json-render-diagnostics"];
+        arguments.extend(options.cargo_flags.iter().map(String::as_str));
+        if options.only_libraries {
+            // Cargo derives features from the selected packages, and other features would rebuild the dependencies.
+            // Selecting the programs too keeps the workspace's feature set; under `--lib` they are not compiled.
+            let packages =
+                self.packages.iter().filter(|package| is_selected(package) || !package.has_library);
+            arguments.extend(packages.flat_map(|package| ["--package", &package.name]));
+            arguments.push("--lib");
+        } else {
+            arguments.push("--workspace");
+        }
+        let mut binaries = Vec::new();
+        for line in cargo(&arguments)?.lines() {
+            let message: Value = serde_json::from_str(line)?;
+            let package = self.packages.iter().find(|package| message["package_id"] == package.id.as_str());
+            if let (Some(package), Some(executable)) = (package, message["executable"].as_str())
+                && message["profile"]["test"] == true
+                && is_selected(package)
+            {
+                let invocation = Invocation::new(executable, &package.directory);
+                binaries.push(Binary { invocation, prefix: prefix(&package.name, &message["target"]) });
+            }
+        }
+        binaries.sort_by(|a, b| a.prefix.cmp(&b.prefix));
+        Ok(binaries)
+    }
+
+    /// Returns the command that runs the documentation tests.
+    pub fn doc_tests(&self, options: &Options) -> Invocation {
+        let flags = options.cargo_flags.iter().map(String::as_str).filter(|flag| *flag != "--timings");
+        Invocation::new("cargo", Path::new(".")).with(["test", "--workspace", "--doc"]).with(flags)
+    }
+}
+
+/// Names a binary's tests after their crate, or in the root package after their target.
+fn prefix(package: &str, target: &Value) -> String {
+    let (name, crate_name) = (text(&target["name"]), package.replace('-', "_"));
+    match (target["kind"][0] == "test", package == "lb") {
+        (false, _) => format!("{crate_name}::"),
+        (true, true) if name == SUITES => String::new(),
+        (true, true) => format!("{name}::"),
+        (true, false) => format!("{crate_name}::{name}::"),
+    }
+}
+
+/// Runs Cargo with its progress visible, and returns its standard output.
+fn cargo(arguments: &[&str]) -> Result<String> {
+    let output = Command::new("cargo").args(arguments).stderr(Stdio::inherit()).output()?;
+    if !output.status.success() {
+        return Err(format!("cargo {} failed", arguments.first().unwrap_or(&"")).into());
+    }
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+fn items(value: &Value) -> impl Iterator<Item = &Value> {
+    value.as_array().into_iter().flatten()
+}

@@ -1,0 +1,101 @@
+//! The program behind `./tests/run`: builds the tests with Cargo and runs each in a process of its own.
+//!
+//! Most integration tests wait for timers and sockets, so several run per CPU core. `cargo test` runs one binary at
+//! a time, and neither it nor cargo-nextest can report a test as skipped once it has started.
+
+mod cargo;
+mod execute;
+mod options;
+mod report;
+mod schedule;
+mod test;
+
+use options::{Ignored, Options};
+use report::Report;
+use schedule::Schedule;
+use std::error::Error;
+use std::process::ExitCode;
+use std::sync::mpsc;
+use std::thread;
+use std::time::{Duration, Instant};
+use test::Test;
+
+type Result<T> = std::result::Result<T, Box<dyn Error>>;
+
+fn main() -> ExitCode {
+    match run() {
+        Ok(true) => ExitCode::SUCCESS,
+        Ok(false) => ExitCode::FAILURE,
+        Err(error) => {
+            eprintln!("tests/run: {error}");
+            ExitCode::from(2)
+        }
+    }
+}
+
+/// Returns false if a test failed.
+fn run() -> Result<bool> {
+    let Some(options) = Options::parse(lexopt::Parser::from_env())? else {
+        println!("{}", options::USAGE);
+        return Ok(true);
+    };
+    let start = Instant::now();
+    let workspace = cargo::Workspace::read()?;
+    let binaries = workspace.build(&options)?;
+    if options.build_only {
+        return Ok(true);
+    }
+    let mut tests: Vec<Test> = Vec::new();
+    for binary in &binaries {
+        tests.extend(Test::list(binary)?);
+    }
+    if !options.only_libraries && options.packages.is_empty() {
+        tests.push(Test::documentation(workspace.doc_tests(&options)));
+    }
+    if let Some(suite) = options.suites.iter().find(|suite| tests.iter().all(|test| test.suite() != *suite)) {
+        return Err(format!("there is no suite '{suite}'").into());
+    }
+    tests.retain(|test| options.selects(test));
+    let (tests, left_out): (Vec<Test>, Vec<Test>) =
+        tests.into_iter().partition(|test| options.ignored.runs(test.is_ignored));
+    if tests.is_empty() {
+        return Err("no test matches; campaigns need --ignored".into());
+    }
+    if options.list {
+        tests.iter().for_each(|test| println!("{}", test.name));
+        return Ok(true);
+    }
+
+    println!("running {} tests, {} at a time", tests.len(), options.jobs);
+    let mut report = Report::new(&tests, left_out.iter().filter(|test| test.is_ignored).count());
+    let build_time = start.elapsed();
+    run_all(&tests, &options, &mut report)?;
+    print!("{}", report.summary(build_time, start.elapsed() - build_time));
+    Ok(report.is_success())
+}
+
+/// Runs `tests` concurrently and prints each result as it arrives.
+fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()> {
+    let scratch = execute::scratch_directory()?;
+    execute::catch_interrupts()?;
+    let mut schedule = Schedule::new(tests, options.jobs);
+    let (sender, results) = mpsc::channel();
+    thread::scope(|scope| {
+        loop {
+            while let Some(test) = if execute::is_interrupted() { None } else { schedule.start() } {
+                // Campaigns take as long as their settings say.
+                let limit =
+                    if options.ignored == Ignored::Exclude { execute::TIME_LIMIT } else { Duration::MAX };
+                let (sender, scratch) = (sender.clone(), scratch.path());
+                scope.spawn(move || drop(sender.send((test, execute::run(test, scratch, limit)))));
+            }
+            if schedule.is_idle() {
+                break;
+            }
+            let Ok((test, run)) = results.recv() else { break };
+            schedule.finish(test);
+            print!("{}", report.record(test, &run, options.verbose));
+        }
+    });
+    Ok(())
+}

@@ -1,0 +1,140 @@
+//! The command line.
+
+use crate::test::Test;
+use lexopt::prelude::{Long, Short, Value, ValueExt};
+use std::num::NonZeroUsize;
+use std::thread;
+
+/// Text of `--help`.
+pub const USAGE: &str = "\
+usage: tests/run [OPTION...] [FILTER...]
+Runs the tests whose names contain a FILTER, or all tests.
+  --test SUITE          only this suite, for example cluster, vtc or lb_core
+  -p, --package NAME    only this package
+  --lib                 only unit tests of libraries; with -p, nothing else is built
+  --skip FILTER         leave out the tests whose names contain FILTER
+  --ignored             run the ignored tests (long campaigns) instead; --include-ignored: as well
+  -j, --jobs NUMBER     tests at a time (default: 4 per CPU core)
+  --nocapture           print the name, duration and output of every test
+  --release             test an optimised build
+  --list                print the names only
+  --no-run              build only
+  --locked, --offline, --timings    passed to Cargo";
+
+/// Concurrent tests that mostly wait, per CPU core.
+pub const JOBS_PER_CORE: usize = 4;
+/// Default upper bound of concurrent tests. More would only wait for the longest test.
+const MAX_DEFAULT_JOBS: usize = 32;
+
+/// Treatment of tests marked `#[ignore]`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Ignored {
+    #[default]
+    Exclude,
+    Include,
+    Only,
+}
+
+impl Ignored {
+    /// Returns whether a test runs, given whether it is marked `#[ignore]`.
+    pub fn runs(self, is_ignored: bool) -> bool {
+        self == Self::Include || is_ignored == (self == Self::Only)
+    }
+}
+
+/// Parsed arguments; see [`USAGE`].
+#[derive(Debug, Default)]
+pub struct Options {
+    filters: Vec<String>,
+    skipped: Vec<String>,
+    pub suites: Vec<String>,
+    pub packages: Vec<String>,
+    pub only_libraries: bool,
+    pub ignored: Ignored,
+    pub jobs: usize,
+    pub verbose: bool,
+    pub list: bool,
+    pub build_only: bool,
+    pub cargo_flags: Vec<String>,
+}
+
+impl Options {
+    /// Parses the arguments. Returns `None` for `--help`.
+    pub fn parse(mut arguments: lexopt::Parser) -> Result<Option<Self>, lexopt::Error> {
+        let cores = thread::available_parallelism().map_or(1, usize::from);
+        let mut options = Self { jobs: MAX_DEFAULT_JOBS.min(JOBS_PER_CORE * cores), ..Self::default() };
+        loop {
+            // `cargo test` needs `--` before the harness's flags. Here it is allowed and has no effect.
+            if let Some(mut raw) = arguments.try_raw_args() {
+                raw.next_if(|word| word == "--");
+            }
+            let Some(argument) = arguments.next()? else { return Ok(Some(options)) };
+            match argument {
+                Value(filter) => options.filters.push(filter.string()?),
+                Long("skip") => options.skipped.push(arguments.value()?.string()?),
+                Long("test") => options.suites.push(arguments.value()?.string()?),
+                Short('p') | Long("package") => options.packages.push(arguments.value()?.string()?),
+                Long("lib") => options.only_libraries = true,
+                Long("ignored") => options.ignored = Ignored::Only,
+                Long("include-ignored") => options.ignored = Ignored::Include,
+                Short('j') | Long("jobs" | "test-threads") => {
+                    options.jobs = arguments.value()?.parse::<NonZeroUsize>()?.get();
+                }
+                Long("nocapture" | "no-capture") => options.verbose = true,
+                Long("list") => options.list = true,
+                Long("no-run") => options.build_only = true,
+                // A failure never stops the run.
+                Long("no-fail-fast") => {}
+                Long(flag @ ("release" | "locked" | "offline" | "timings")) => {
+                    options.cargo_flags.push(format!("--{flag}"))
+                }
+                Short('h') | Long("help") => return Ok(None),
+                other => return Err(other.unexpected()),
+            }
+        }
+    }
+
+    /// Returns whether `test` passes the name and suite filters.
+    pub fn selects(&self, test: &Test) -> bool {
+        let matches = |filter: &String| test.name.contains(filter);
+        (self.suites.is_empty() || self.suites.iter().any(|suite| suite == test.suite()))
+            && (self.filters.is_empty() || self.filters.iter().any(matches))
+            && !self.skipped.iter().any(matches)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #![allow(clippy::unwrap_used)]
+    use super::*;
+
+    fn parse(line: &str) -> Result<Option<Options>, lexopt::Error> {
+        Options::parse(lexopt::Parser::from_args(line.split_whitespace()))
+    }
+
+    #[test]
+    fn filters_combine() {
+        let selects = |line| parse(line).unwrap().unwrap().selects(&Test::shell("cluster::moves::kill", ""));
+        for line in ["", "moves", "other moves", "--test cluster", "--test cluster -- --nocapture kill"] {
+            assert!(selects(line), "{line}");
+        }
+        for line in ["other", "--test moves", "--test cluster other", "moves --skip kill"] {
+            assert!(!selects(line), "{line}");
+        }
+    }
+
+    #[test]
+    fn ignored_tests_run_only_on_request() {
+        let runs = |line| [false, true].map(|ignored| parse(line).unwrap().unwrap().ignored.runs(ignored));
+        assert_eq!(runs(""), [true, false]);
+        assert_eq!(runs("-- --ignored"), [false, true]);
+        assert_eq!(runs("--include-ignored"), [true, true]);
+    }
+
+    #[test]
+    fn bad_arguments_are_refused() {
+        for line in ["--unknown", "-j 0", "--test"] {
+            assert!(parse(line).is_err(), "{line}");
+        }
+    }
+}

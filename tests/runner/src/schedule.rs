@@ -1,0 +1,76 @@
+//! Deciding which test starts next.
+
+use crate::options::JOBS_PER_CORE;
+use crate::test::{Load, Test};
+
+/// The tests that have not started, and the loads of those that run.
+#[derive(Debug)]
+pub struct Schedule<'a> {
+    waiting: Vec<&'a Test>,
+    running: Vec<Load>,
+    jobs: usize,
+}
+
+impl<'a> Schedule<'a> {
+    /// Schedules `tests`, at most `jobs` at a time.
+    pub fn new(tests: &'a [Test], jobs: usize) -> Self {
+        let mut waiting: Vec<&Test> = tests.iter().collect();
+        waiting.sort_by_key(|test| (test.load() != Load::CpuBound, test.start_order()));
+        Self { waiting, running: Vec::new(), jobs }
+    }
+
+    /// Returns a test that may start now, if any, and counts it as running.
+    pub fn start(&mut self) -> Option<&'a Test> {
+        if self.running.len() >= self.jobs || self.running.contains(&Load::Alone) {
+            return None;
+        }
+        // CPU-bound tests get half of the cores, and all of them once no other test is left.
+        let cores = self.jobs.div_ceil(JOBS_PER_CORE);
+        let has_light =
+            self.running.contains(&Load::Light) || self.waiting.iter().any(|test| test.load() == Load::Light);
+        let limit = if has_light { cores.div_ceil(2) } else { cores };
+        let has_room = self.running.iter().filter(|load| **load == Load::CpuBound).count() < limit;
+        let may_start = |test: &&Test| match test.load() {
+            Load::Light => true,
+            Load::CpuBound => has_room,
+            Load::Alone => false,
+        };
+        let last_resort = (self.running.is_empty() && !self.waiting.is_empty()).then_some(0);
+        let test = self.waiting.remove(self.waiting.iter().position(may_start).or(last_resort)?);
+        self.running.push(test.load());
+        Some(test)
+    }
+
+    /// Records the end of a test that [`Self::start`] returned.
+    pub fn finish(&mut self, test: &Test) {
+        if let Some(index) = self.running.iter().position(|load| *load == test.load()) {
+            self.running.swap_remove(index);
+        }
+    }
+
+    /// Returns whether no test is running.
+    pub fn is_idle(&self) -> bool {
+        self.running.is_empty()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tests_start_in_rounds_that_respect_their_load() {
+        let (racy, heavy) = ("regression::ssl/ssl_reuse.vtc", "lb_cluster::sim::tests::a");
+        let tests = [racy, "a::b", heavy, heavy, heavy, "cluster::c"].map(|name| Test::shell(name, ""));
+        let mut schedule = Schedule::new(&tests, 2 * JOBS_PER_CORE);
+        let mut round = || {
+            let started: Vec<&Test> = std::iter::from_fn(|| schedule.start()).collect();
+            started.iter().for_each(|test| schedule.finish(test));
+            started.into_iter().map(|test| test.name.as_str()).collect::<Vec<_>>()
+        };
+        assert_eq!(round(), [heavy, "cluster::c", "a::b"]);
+        assert_eq!(round(), [heavy, heavy]);
+        assert_eq!(round(), [racy]);
+        assert!(round().is_empty());
+    }
+}

@@ -1,0 +1,142 @@
+//! One test: its name, the command that runs it and its place in the schedule.
+
+use crate::Result;
+use crate::cargo::Binary;
+use lb_harness::debian::Tool;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+/// Name prefixes of the longest tests. They start first, in this order, so that short tests fill the end of a run.
+const START_FIRST: &[&str] =
+    &["vip::outages", "stack::postgresql", "cluster::", "stack::", "vip::", "shared::"];
+
+/// Name prefixes of the tests that compute for many seconds.
+const CPU_BOUND: &[&str] = &[
+    "conversations::sites::random",
+    "haproxy_cfg_parser::suites::messages::haproxy",
+    "lb_cluster::health::tests::simulation::",
+    "lb_cluster::sim::tests::",
+];
+
+/// Name prefixes of the tests that need an idle CPU. Reloads under load yield it to everything else, a planned move
+/// drops its connections if the leadership transfer misses its deadline, and the wire tests replay dozens of
+/// conversations at once with timeouts of a fraction of a second.
+const ALONE: &[&str] = &[
+    "process::reload::load::",
+    "reloads::no_request_fails",
+    "vip::takeover::connections_outlive",
+    "vip::takeover::no_new_connection",
+    "wire::haproxy_still_gives_the_record",
+    "wire::lb_does_what_the_record_says",
+];
+
+/// Third-party tests whose expectations depend on timing, one per line.
+const RACY: &str = include_str!("../../regression/racy.txt");
+
+/// How a test shares the machine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Load {
+    /// Mostly waits, or is short.
+    Light,
+    /// Keeps a core busy. Few of these run at a time, so that they do not starve tests that have timeouts.
+    CpuBound,
+    /// Runs after all others have finished.
+    Alone,
+}
+
+/// A command line and its working directory.
+#[derive(Clone, Debug)]
+pub struct Invocation {
+    program: PathBuf,
+    arguments: Vec<String>,
+    directory: PathBuf,
+}
+
+impl Invocation {
+    pub fn new(program: &str, directory: &Path) -> Self {
+        Self { program: program.into(), arguments: Vec::new(), directory: directory.into() }
+    }
+
+    /// Returns a copy with more arguments.
+    pub fn with<'a>(&self, arguments: impl IntoIterator<Item = &'a str>) -> Self {
+        let mut copy = self.clone();
+        copy.arguments.extend(arguments.into_iter().map(String::from));
+        copy
+    }
+
+    /// Returns the command, in a session of its own where setsid(1) is installed.
+    ///
+    /// Linux shares the CPU equally between sessions (sched(7), "autogroup"), so a test with many busy threads cannot
+    /// starve its neighbours, least of all lb's reload thread, which runs at a low priority.
+    pub fn command(&self) -> Command {
+        let setsid = Tool { program: "setsid", package: "util-linux" }.find();
+        let mut command = Command::new(setsid.as_ref().unwrap_or(&self.program));
+        command.args(setsid.map(|_| &self.program));
+        command.args(&self.arguments).current_dir(&self.directory).stdin(Stdio::null());
+        command
+    }
+}
+
+#[derive(Debug)]
+pub struct Test {
+    /// Full name. Its first component is the suite.
+    pub name: String,
+    pub is_ignored: bool,
+    pub invocation: Invocation,
+}
+
+impl Test {
+    /// Lists the tests of a binary that speaks the protocol of Rust's test harness.
+    pub fn list(binary: &Binary) -> Result<Vec<Self>> {
+        let names = |flags: &[&str]| -> Result<Vec<String>> {
+            let list = binary.invocation.with(["--list", "--format", "terse"]);
+            let output = list.command().args(flags).stderr(Stdio::inherit()).output()?;
+            if !output.status.success() {
+                return Err(format!("cannot list the tests of {}", list.program.display()).into());
+            }
+            let text = String::from_utf8(output.stdout)?;
+            Ok(text.lines().filter_map(|line| line.strip_suffix(": test")).map(String::from).collect())
+        };
+        let ignored = names(&["--ignored"])?;
+        let test = |name: String| Self {
+            name: format!("{}{name}", binary.prefix),
+            is_ignored: ignored.contains(&name),
+            invocation: binary.invocation.with(["--exact", &name, "--include-ignored", "--nocapture"]),
+        };
+        Ok(names(&[])?.into_iter().map(test).collect())
+    }
+
+    /// Wraps all documentation tests as one test, because only Cargo can run them.
+    pub fn documentation(invocation: Invocation) -> Self {
+        Self { name: "documentation::examples".into(), is_ignored: false, invocation }
+    }
+
+    /// Wraps a shell script as a test.
+    #[cfg(test)]
+    pub fn shell(name: &str, script: &str) -> Self {
+        let invocation = Invocation::new("sh", Path::new(".")).with(["-c", script]);
+        Self { name: name.into(), is_ignored: false, invocation }
+    }
+
+    pub fn suite(&self) -> &str {
+        self.name.split("::").next().unwrap_or_default()
+    }
+
+    pub fn load(&self) -> Load {
+        let is_racy = |file: &str| RACY.lines().any(|line| line == file);
+        if ALONE.iter().any(|prefix| self.name.starts_with(prefix))
+            || self.name.strip_prefix("regression::").is_some_and(is_racy)
+        {
+            Load::Alone
+        } else if CPU_BOUND.iter().any(|prefix| self.name.starts_with(prefix)) {
+            Load::CpuBound
+        } else {
+            Load::Light
+        }
+    }
+
+    /// Returns the sort key of the schedule.
+    pub fn start_order(&self) -> usize {
+        START_FIRST.iter().position(|prefix| self.name.starts_with(prefix)).unwrap_or(START_FIRST.len())
+    }
+}

@@ -1,0 +1,51 @@
+//! Properties of the workspace that keep builds short.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+/// Lists the packages that Cargo resolves over the given kinds of dependency, each with its features.
+fn resolve(edges: &str) -> BTreeSet<String> {
+    let output = Command::new(env!("CARGO"))
+        .args([
+            "tree",
+            "--frozen",
+            "--workspace",
+            "--prefix",
+            "none",
+            "--format",
+            "{p} {f}",
+            "--edges",
+            edges,
+        ])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8_lossy(&output.stdout).lines().map(|line| line.replace(" (*)", "")).collect()
+}
+
+/// A feature that only a dev-dependency enables makes `./tests/run` recompile that crate and all that depend on it.
+#[test]
+fn the_demo_and_the_tests_share_one_feature_set() {
+    let (demo, tests) = (resolve("normal,build"), resolve("normal,build,dev"));
+    let rebuilt: Vec<_> = demo.difference(&tests).collect();
+    assert!(
+        rebuilt.is_empty(),
+        "the tests enable more features of {rebuilt:?}; enable them in lb-harness too"
+    );
+}
+
+/// Automatic discovery is off, so a suite that `main.rs` does not name would silently never run.
+#[test]
+fn every_suite_is_compiled() {
+    for entry in std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/tests")).unwrap() {
+        let path = entry.unwrap().path();
+        let name = path.file_stem().unwrap().to_str().unwrap();
+        if path.join("main.rs").exists() {
+            assert!(include_str!("../Cargo.toml").contains(&format!("\"tests/{name}/main.rs\"")), "{name}");
+        } else if name != "main" && (path.extension() == Some("rs".as_ref()) || path.join("mod.rs").exists())
+        {
+            assert!(include_str!("main.rs").contains(&format!("\nmod {name};")), "{name}");
+        }
+    }
+}
