@@ -1,8 +1,10 @@
-//! Whom a node lets in: who is in the cluster, as far as it knows; before there is one, who is listed.
+//! Maintains the roster of nodes allowed to connect: the cluster's members or, before bootstrap,
+//! the configured nodes.
 //!
-//! A voter that was away while the cluster changed does not know who came in, and would turn it away: its request for a vote, and
-//! its log, should it lead. Where that voter is needed for a majority nobody could ever lead again. So a node that hears no leader
-//! asks those it knows whom they know, and lets these in as well until a leader that it knows is heard.
+//! A voter that missed a membership change would reject the new node's vote requests and, if that
+//! node leads, its log entries. If that voter is needed for a quorum, no leader could ever be
+//! elected. A node without a leader therefore queries its known peers for their members and admits
+//! those too, until it has contact with a known leader.
 
 use super::listing;
 use super::network::{Answer, Request, ask};
@@ -23,17 +25,18 @@ use std::net::SocketAddr;
 use std::sync::PoisonError;
 use std::time::Duration;
 
-/// How often others are asked, and how long one may take.
+/// Interval between membership queries while there is no leader.
 const EVERY: Duration = Duration::from_millis(200);
-/// How often a node looks that hears a leader.
+/// Poll interval while a leader is reachable, and (below) the timeout of a membership query.
 const CALM: Duration = Duration::from_millis(500);
 const LIMIT: Duration = Duration::from_millis(300);
-/// As many are let in on others' word.
+/// Maximum number of nodes admitted because peers list them as members.
 const MOST: usize = 64;
 
 type Metrics = WatchReceiverOf<Types, RaftMetrics<Types>>;
 
-/// Follows the membership, and tells where it is not what is listed.
+/// Keeps the roster in sync with the Raft membership and warns where that differs from the
+/// configuration.
 pub(super) async fn follow_membership(
     (metrics, mut changes): (Metrics, WatchReceiverOf<Types, RaftServerMetrics<Types>>),
     roster: Roster,
@@ -59,7 +62,8 @@ pub(super) async fn follow_membership(
     }
 }
 
-/// Asks around for as long as the node runs, while it hears no leader.
+/// Queries peers for their members whenever this node has no leader, and admits the nodes they
+/// report.
 pub(super) async fn ask_around(
     metrics: Metrics,
     heard: Heard,
@@ -75,7 +79,8 @@ pub(super) async fn ask_around(
         let status = Status::of(&metrics.borrow_watched());
         let last = *heard.lock().unwrap_or_else(PoisonError::into_inner);
         let hears = status.role == Role::Leader || last.is_some_and(|last| since(last) < election);
-        // A node that waits to be added may need somebody as well whom its file does not list: the leader that adds it.
+        // Non-members query too: a node waiting to be added must admit the leader, which its
+        // configuration may not list.
         tick.pace(if hears { CALM } else { EVERY });
         if hears {
             links.clear();

@@ -1,4 +1,4 @@
-//! Having something decided that may be asked for more than once, and finding out how far one has to be.
+//! Proposals with retries, and read index queries. Both are forwarded to the leader.
 
 use super::network::{Answer, Request, ask};
 use super::node::{Node, fits};
@@ -13,42 +13,42 @@ use openraft::errors::{ClientWriteError, LinearizableReadError, RaftError};
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Between two attempts.
+/// Delay between attempts.
 const PAUSE: Duration = Duration::from_millis(20);
-/// Ways to leaders that are kept.
+/// Maximum number of idle connections to leaders kept for reuse.
 const KEPT: usize = 8;
-/// Without a word of a leader for so many election timeouts, there is none.
+/// Number of election timeouts without leader contact after which reads fail immediately.
 const SILENT: u32 = 4;
 
-/// Why a decision is not known to be made.
+/// Error of a proposal that was not confirmed as committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Undecided {
-    /// The decision is not made, and will not be.
+    /// The proposal was not committed and never will be.
     Not(String),
-    /// The decision may be made, or have been.
+    /// The proposal may have been committed, or may still be.
     Unknown(String),
 }
 
 impl Undecided {
-    /// What kept it from being decided, or from being known.
+    /// Returns the reason for the failure.
     pub fn why(self) -> String {
         let (Self::Not(why) | Self::Unknown(why)) = self;
         why
     }
 }
 
-/// What one attempt came to.
+/// Result of one attempt to propose or read.
 enum Attempt<T> {
     Done(T),
-    /// The attempt had no effect. Another may have one.
+    /// The attempt had no effect and can be retried.
     Vain(String),
-    /// The attempt may have an effect.
+    /// The attempt may have taken effect.
     Open(String),
-    /// No other will have an effect either.
+    /// The attempt had no effect and retrying is pointless.
     Over(String),
 }
 
-/// Connections to nodes that lead, or did.
+/// Pool of idle connections to current and former leaders.
 #[derive(Default)]
 pub(super) struct Links {
     idle: Mutex<Vec<(NodeId, Link)>>,
@@ -69,7 +69,8 @@ impl Links {
         idle.push((node, link));
     }
 
-    /// Asks a node over a connection that is kept. An error comes with whether it may have heard the request.
+    /// Sends a request over a pooled connection. An error includes whether the request may have
+    /// been delivered.
     async fn ask(
         &self,
         caller: &Caller,
@@ -86,11 +87,13 @@ impl Links {
 }
 
 impl Node {
-    /// Has something decided, on whichever node leads, until `deadline`. It may be asked for several times: what decides must
-    /// know it again. Returns the place in the log that is not before the decision, and the outcome.
+    /// Commits `decision` through the leader, retrying until `deadline`. Retries can commit it more
+    /// than once, so the state machine must deduplicate it.
+    ///
+    /// Returns the outcome and a log index at or after the entry.
     ///
     /// # Errors
-    /// The decision is not made, or that is not known.
+    /// Fails if the decision was not committed or its outcome is unknown.
     pub async fn agree(&self, decision: Decision, deadline: Instant) -> Result<(u64, Outcome), Undecided> {
         if !fits(&decision) {
             return Err(Undecided::Not("the change is too long".to_owned()));
@@ -125,7 +128,7 @@ impl Node {
                 match self.links.ask(&self.caller, leader, Request::Agree(decision.clone()), limit).await {
                     Ok(Answer::Agreed(place, outcome)) => Attempt::Done((place, outcome)),
                     Ok(Answer::Vain(why)) => Attempt::Vain(why),
-                    // What became of this one is not said.
+                    // An unexpected response leaves the outcome unknown.
                     Ok(_) => Attempt::Open("an answer to another request".to_owned()),
                     Err((error, true)) => Attempt::Open(error.to_string()),
                     Err((error, false)) => Attempt::Vain(error.to_string()),
@@ -135,10 +138,11 @@ impl Node {
         }
     }
 
-    /// The place in the log that this node must have reached to know all that was decided before the call.
+    /// Returns the read index: the log index that this node must apply to observe everything
+    /// committed before the call.
     ///
     /// # Errors
-    /// There is no majority that vouches for it.
+    /// Fails if no quorum confirms the leader before `deadline`.
     pub async fn read_place(&self, deadline: Instant) -> Result<u64, String> {
         loop {
             let attempt = timeout(deadline.saturating_duration_since(now()), self.read_once(deadline)).await;
@@ -173,7 +177,7 @@ impl Node {
         }
     }
 
-    /// The node to ask: this one, or the one that leads.
+    /// Returns the leader to forward to, or `None` if this node is the leader.
     fn route(&self) -> Result<Option<(NodeId, Member)>, String> {
         let status = self.status();
         match status.leader {
@@ -186,10 +190,12 @@ impl Node {
         }
     }
 
-    /// For long enough, no leader was heard, and no majority where this one leads: waiting would help nobody.
+    /// Returns whether this node has had no leader or quorum contact for long enough that waiting
+    /// is pointless.
     fn is_alone(&self) -> bool {
         let status = self.status();
-        // A node that has begun to lead has heard its predecessor.
+        // A new leader has no quorum acknowledgement yet, so contact with its predecessor counts
+        // too.
         let heard = status.quorum_acked.max(self.leader_heard());
         let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
         let limit = self.election * SILENT;
@@ -197,7 +203,7 @@ impl Node {
     }
 }
 
-/// Has something decided, as the leader.
+/// Appends `decision` to the log and waits for the commit. Leader only.
 async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u64, Outcome)> {
     if !writer.has_room() {
         return Attempt::Over("the disk of the leader's data-dir is full".to_owned());
@@ -207,11 +213,11 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
     }
     match raft.client_write(decision).await {
         Ok(done) => Attempt::Done((done.log_id.index, done.data)),
-        // The decision was never appended.
+        // The entry was never appended.
         Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
             Attempt::Vain("the leader has changed".to_owned())
         }
-        // Another leader's log took the place of this node's; other nodes may still have the decision.
+        // A new leader overwrote the local entry, but other nodes may still have it.
         Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
             Attempt::Open("the leader has changed".to_owned())
         }
@@ -220,9 +226,10 @@ async fn propose(raft: &Raft, writer: &Writer, decision: Decision) -> Attempt<(u
     }
 }
 
-/// Why a leader does not take what it could not decide: it has heard no majority for a while.
+/// Returns an error message if the leader has had no recent quorum contact and should reject
+/// proposals.
 fn unheard(status: &Status) -> Option<String> {
-    /// More than the longest election timeout that is usual.
+    /// Age at which quorum contact is stale; longer than any typical election timeout.
     const LONG: Duration = Duration::from_secs(1);
     let others = status.seats.iter().filter(|seat| seat.voter).count() > 1;
     let heard = status.quorum_acked.is_some_and(|heard| since(heard) < LONG);
@@ -239,7 +246,7 @@ async fn read_place(raft: &Raft) -> Attempt<u64> {
     }
 }
 
-/// What a leader answers who forwards a decision to it.
+/// Handles a proposal forwarded by a follower.
 pub(super) async fn answer_agree(raft: &Raft, writer: &Writer, decision: Decision) -> Result<Answer, String> {
     if !fits(&decision) {
         return Ok(Answer::Vain("the change is too long".to_owned()));
@@ -251,7 +258,7 @@ pub(super) async fn answer_agree(raft: &Raft, writer: &Writer, decision: Decisio
     }
 }
 
-/// What a leader answers who wants to know how far to be.
+/// Handles a follower's read index request.
 pub(super) async fn answer_read(raft: &Raft) -> Answer {
     match read_place(raft).await {
         Attempt::Done(place) => Answer::ReadPlace(place),

@@ -1,4 +1,5 @@
-//! Whether other nodes could serve on the addresses: a leader asks them all the time, and each says how it is itself.
+//! Tracks which nodes are healthy enough to hold the VIPs. The leader polls, and each node reports
+//! its own health.
 
 use super::network::{Answer, Request, ask};
 use super::{Role, Status, Types};
@@ -15,50 +16,50 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// How often a leader asks the others, and how long one may take.
+/// Interval between the leader's health queries, and (below) the timeout of one query.
 const EVERY: Duration = Duration::from_secs(1);
 const LIMIT: Duration = Duration::from_millis(300);
-/// How often a leader asks that could not serve itself.
+/// Interval between health queries while the leader itself is unhealthy.
 const SOON: Duration = Duration::from_millis(50);
-/// What was said longer ago counts no more.
+/// Age after which a peer's health report expires.
 const FRESH: Duration = Duration::from_millis(2500);
-/// Trouble that all nodes have at one moment, each has noticed after so long, if it is asked as often as that.
+/// Time within which a frequently polled peer detects a fault that affects all nodes at once.
 const NOTICED: Duration = Duration::from_millis(300);
 
-/// What is known of it; clones are the same.
+/// Shared handle to this node's health and its peers' health reports.
 #[derive(Clone, Debug)]
 pub(super) struct Conditions {
-    /// Since when this node could not serve, if it could not.
+    /// Time at which this node became unhealthy, or `None` while it is healthy.
     unfit: Arc<watch::Sender<Option<Instant>>>,
-    /// A leader has asked.
+    /// Signalled when the leader queries this node's health.
     asked: Arc<Notify>,
-    /// When others said last that they are fit.
+    /// Per peer: time of its last healthy report.
     fit: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
 
 impl Conditions {
-    /// Of a node that has not looked at itself yet.
+    /// Creates the state of a node that counts as unhealthy until its first self-check.
     pub(super) fn new() -> Self {
         Self { unfit: Arc::new(watch::Sender::new(Some(now()))), asked: Arc::default(), fit: Arc::default() }
     }
 
-    /// Whether this node could serve.
+    /// Returns whether this node is healthy.
     pub(super) fn own(&self) -> bool {
         self.unfit.borrow().is_none()
     }
 
-    /// The answer to a leader that asks. For the next one the node looks at itself anew.
+    /// Returns this node's health for a leader's query and triggers a refresh for the next query.
     pub(super) fn answer(&self) -> bool {
         self.asked.notify_one();
         self.own()
     }
 
-    /// Waits until a leader has asked.
+    /// Waits for a health query from the leader.
     pub(super) async fn asked(&self) {
         self.asked.notified().await;
     }
 
-    /// Says whether this node could serve.
+    /// Sets whether this node is healthy.
     pub(super) fn set_own(&self, fit: bool) {
         self.unfit.send_if_modified(|unfit| {
             let changes = unfit.is_none() != fit;
@@ -69,12 +70,13 @@ impl Conditions {
         });
     }
 
-    /// A node has said lately that it could.
+    /// Returns whether `node` has recently reported itself healthy.
     pub(super) fn is_fit(&self, node: NodeId) -> bool {
         self.fit().get(&node).is_some_and(|said| since(*said) < FRESH)
     }
 
-    /// A node could serve though this one cannot: whatever ails this one, the other would know by now if it had the same.
+    /// Returns whether `node` is healthy and reported so late enough to have detected any fault
+    /// that it shares with this node.
     pub(super) fn is_fitter(&self, node: NodeId) -> bool {
         let unfit = *self.unfit.borrow();
         let said = self.fit().get(&node).copied();
@@ -94,7 +96,7 @@ impl Conditions {
     }
 }
 
-/// Asks for as long as the node runs, while it leads.
+/// Polls the health of the other non-witness voters whenever this node is the leader.
 pub(super) async fn ask_others(
     metrics: WatchReceiverOf<Types, RaftMetrics<Types>>,
     mut roles: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
@@ -127,7 +129,7 @@ pub(super) async fn ask_others(
                 let conditions = &conditions;
                 async move {
                     let said = ask(&mut link, Some(seat.node), Request::Condition, LIMIT).await;
-                    // Silence is no answer: what was said before counts for a while.
+                    // Without a response, the previous report stays valid until it expires.
                     if let Ok(Answer::Condition { fit }) = said {
                         conditions.note(seat.node, fit);
                     }
@@ -135,7 +137,7 @@ pub(super) async fn ask_others(
                 }
             })
             .collect();
-        // Links to who left are dropped.
+        // Rebuilding the map drops the links to removed nodes.
         links = join_all(questions).await.into_iter().collect();
     }
 }

@@ -1,4 +1,4 @@
-//! What the last holder of the addresses and the present one say to each other while connections run on at the last one.
+//! Handover messages from the previous VIP holder to its successor, sent while connections drain.
 
 use crate::vip::kernel::{Connection, Place};
 use serde::{Deserialize, Serialize};
@@ -6,23 +6,23 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Words that wait to be taken.
+/// Maximum number of queued handover messages.
 const WAITING: usize = 1024;
 
-/// A message from a node to its successor.
+/// Message from the outgoing VIP holder to its successor.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Word {
-    /// The node is about to let go of the addresses named here.
+    /// The sender is about to release these VIPs and requests relaying.
     Leaves(Vec<Place>),
-    /// Connections that run on at the sender.
+    /// Batch of connections that the sender continues to serve.
     Runs(Vec<Connection>),
-    /// All connections have been named, and some still run.
+    /// Keepalive: the connection list is complete and some connections are still open.
     Stays,
-    /// No connection runs any more.
+    /// All connections have closed, so relaying can stop.
     Over,
 }
 
-/// Reports from this node's predecessors; clones share them.
+/// Shared inbox for handover messages from previous VIP holders.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Relaying(Arc<Shared>);
 
@@ -34,9 +34,9 @@ struct Shared {
 
 #[derive(Debug, Default)]
 struct Inner {
-    /// A predecessor may begin.
+    /// Whether this node can accept a new relay request.
     ready: bool,
-    /// The names of those that have begun.
+    /// Names of the nodes whose relay requests were accepted.
     from: BTreeSet<String>,
     words: VecDeque<(String, Word)>,
 }
@@ -46,7 +46,8 @@ impl Relaying {
         self.0.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in what a node says. False: nothing is relayed to that node, now or any more.
+    /// Queues a handover message. Returns false if this node does not relay to the sender or the
+    /// queue is full.
     pub(super) fn hear(&self, from: &str, word: Word) -> bool {
         let mut inner = self.lock();
         if matches!(word, Word::Leaves(_)) {
@@ -63,22 +64,22 @@ impl Relaying {
         hears
     }
 
-    /// Whether a predecessor may begin now.
+    /// Sets whether this node can accept a new relay request.
     pub(crate) fn set_ready(&self, ready: bool) {
         self.lock().ready = ready;
     }
 
-    /// Waits for a message.
+    /// Waits for a handover message.
     pub(crate) async fn said(&self) {
         self.0.said.notified().await;
     }
 
-    /// Messages since the last call, with their senders.
+    /// Removes and returns the queued messages with their senders' names.
     pub(crate) fn take(&self) -> VecDeque<(String, Word)> {
         std::mem::take(&mut self.lock().words)
     }
 
-    /// Nothing is relayed to that node any more.
+    /// Stops accepting handover messages from node `from`.
     pub(crate) fn end(&self, from: &str) {
         self.lock().from.remove(from);
     }

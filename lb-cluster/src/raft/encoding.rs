@@ -1,21 +1,21 @@
-//! Values to bytes and back, on disk as on the wire.
+//! Postcard serialisation, used both on disk and on the wire.
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::io;
 
-/// A value as bytes.
+/// Serialises `value`.
 ///
 /// # Errors
-/// The value has no form in bytes, which no type here is without.
+/// Fails if the value cannot be serialised, which does not happen for this crate's types.
 pub(super) fn encode<T: Serialize>(value: &T) -> io::Result<Vec<u8>> {
     postcard::to_allocvec(value).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))
 }
 
-/// The value of bytes.
+/// Deserialises exactly one value.
 ///
 /// # Errors
-/// The bytes are of another type, or more than one value.
+/// Fails if the input is malformed or has trailing bytes.
 pub(super) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> io::Result<T> {
     let damaged = |what: String| io::Error::new(io::ErrorKind::InvalidData, what);
     match postcard::take_from_bytes(bytes) {

@@ -1,4 +1,5 @@
-//! The first creation of a cluster: only when all listed nodes are there, all are empty, and all list the same.
+//! Cluster bootstrap. A cluster is created only when all configured nodes are reachable, have empty
+//! state and list the same members.
 
 use super::Raft;
 use super::network::{Answer, Census, Request, ask};
@@ -10,27 +11,28 @@ use lb_core::process::Severity;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// How often those who are missing are asked.
+/// Interval between bootstrap attempts.
 const PERIOD: Duration = Duration::from_millis(200);
-/// An obstacle to founding the cluster is told when it was found so often in a row.
+/// Number of consecutive attempts that must hit the same obstacle before it is logged.
 const LASTING: u32 = 5;
-/// Within which one answers.
+/// Timeout for a peer's response.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// What the answers mean.
+/// Result of checking the bootstrap preconditions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
-    /// All is as it must be: these are the founders, and the first of them creates the cluster.
+    /// No conflict was found. Contains the initial members, the first of which initialises the
+    /// cluster.
     Found(BTreeMap<NodeId, Member>),
-    /// There is a cluster already; an empty node waits until it is added to it.
+    /// The named node is already in a cluster, so this node must wait to be added.
     Exists(String),
-    /// Somebody lists other nodes.
+    /// The named node is configured with a different member list.
     Differs(String),
-    /// Two nodes have one id: a data-dir was copied.
+    /// The two named nodes have the same ID, because a data directory was copied.
     Copied(String, String),
 }
 
-/// Judges the answers of all listed nodes, this one's included.
+/// Checks the bootstrap preconditions against the nodes' responses, including this node's own.
 pub(super) fn judge(answers: &[(Member, Census)]) -> Verdict {
     let mut founders = BTreeMap::<NodeId, Member>::new();
     let listed = answers.first().map(|(_, census)| sorted(&census.listed)).unwrap_or_default();
@@ -54,20 +56,20 @@ fn sorted(members: &[Member]) -> Vec<Member> {
     members
 }
 
-/// The founder that creates the cluster.
+/// Selects the node that initialises the cluster: the most preferred one, then the lowest ID.
 pub(super) fn first(founders: &BTreeMap<NodeId, Member>, preferred: &[String]) -> Option<NodeId> {
     let rank = |member: &Member| preferred.iter().position(|name| *name == member.name);
     let best = founders.iter().min_by_key(|(node, member)| (rank(member).unwrap_or(preferred.len()), **node));
     best.map(|(node, _)| *node)
 }
 
-/// Asks until there is a cluster: one that this node creates, or one that it is made a part of.
-/// The first of the founders is the one that comes first among `preferred`, if any does: it leads at once.
+/// Polls the configured nodes until this node initialises a cluster or is added to one. The most
+/// preferred node initialises it and thereby becomes the first leader.
 pub(super) async fn found(raft: Raft, caller: Caller, me: Census, preferred: Vec<String>, events: Events) {
     let others = me.listed.iter().filter(|member| member.name != caller.me.name);
     let mut links: Vec<_> =
         others.map(|member| (member.clone(), Link::new(caller.clone(), member.clone()))).collect();
-    // The last thing that was in the way, and how often in a row.
+    // Most recent obstacle and the number of consecutive times it occurred.
     let mut last = (None, 0);
     while !raft.is_initialized().await.unwrap_or(true) {
         let mut answers = vec![(caller.me.clone(), me.clone())];
@@ -81,7 +83,7 @@ pub(super) async fn found(raft: Raft, caller: Caller, me: Census, preferred: Vec
         let why = match &verdict {
             Verdict::Found(founders) => {
                 if complete && first(founders, &preferred) == Some(me.node) {
-                    // Refused when another's cluster arrived meanwhile, which is as good.
+                    // Fails harmlessly if another node has initialised this one in the meantime.
                     let _ = raft.initialize(founders.clone()).await;
                 }
                 None
@@ -93,7 +95,7 @@ pub(super) async fn found(raft: Raft, caller: Caller, me: Census, preferred: Vec
             Verdict::Copied(one, two) => Some(format!("{one} and {two} have copies of one data-dir")),
         };
         last = if why == last.0 { (last.0, last.1 + 1) } else { (why, 1) };
-        // A cluster that was created a moment ago reaches this node, too.
+        // Delay the warning: a cluster created a moment ago is about to include this node.
         if let (Some(why), LASTING) = &last {
             events.tell(Severity::Warning, format!("{why}."));
         }

@@ -1,7 +1,9 @@
-//! Groups of virtual addresses that have holders of their own (`spread`): for each the same nodes elect another leader, by another log.
+//! VIP groups with independent holders (`spread`). Each group is a separate Raft instance on the
+//! same nodes.
 //!
-//! At most one node holds an address, also while nodes are restarted with other groups: a holder needs a majority of nodes with its
-//! own group, of which any other majority shares a node, and that one has been silent for longer than any lease since its restart.
+//! A VIP has at most one holder even while nodes restart with a different grouping. A holder needs
+//! a quorum of nodes with its grouping; any two quorums share a node, and that node stays
+//! quarantined after its restart for longer than any lease.
 
 use super::prepared::Basis;
 use super::{Error, Node, Replica, Service, Settings};
@@ -13,26 +15,27 @@ use crate::transport::Doors;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// The folder in the data-dir with one folder for each group.
+/// Subdirectory of the data directory that contains one directory per VIP group.
 const FOLDER: &str = "addresses";
 
-/// Virtual addresses that one node holds together.
+/// Set of VIPs that are always held by the same node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Group {
-    /// The addresses.
+    /// VIPs in the group.
     pub addresses: Vec<IpAddr>,
-    /// Nodes that should rather hold them, the best one first.
+    /// Names of the preferred holders, best first.
     pub preferred: Vec<String>,
 }
 
 impl Group {
-    /// The addresses, for people.
+    /// Returns the group's VIPs formatted for log messages.
     pub fn name(&self) -> String {
         let addresses: Vec<_> = self.addresses.iter().map(IpAddr::to_string).collect();
         addresses.join(" and ")
     }
 
-    /// The terms of who elects a holder of these addresses.
+    /// Returns the identity of the group's Raft instance, which is part of the handshake's settings
+    /// fingerprint.
     pub(super) fn charter(&self, cluster: &str) -> String {
         let mut addresses = self.addresses.clone();
         addresses.sort_unstable();
@@ -41,7 +44,7 @@ impl Group {
     }
 }
 
-/// A part of a node that can start: what elects the holder of one group.
+/// Raft instance of one additional VIP group, prepared but not started.
 pub(crate) struct Part {
     pub(crate) group: Group,
     basis: Basis,
@@ -51,7 +54,7 @@ pub(crate) struct Part {
 }
 
 impl Part {
-    /// Opens the group's folder.
+    /// Opens the group's data directory and store.
     pub(super) fn new(cluster: &Settings, group: Group) -> Result<Self, Error> {
         let lowest = group.addresses.iter().min();
         let folder = lowest.map(IpAddr::to_string).unwrap_or_default();
@@ -66,7 +69,7 @@ impl Part {
             election: cluster.election,
             succession: cluster.succession,
             preferred: group.preferred.clone(),
-            // The cluster tells who is missing, and what is wrong with the disk.
+            // The main node already reports missing peers and disk problems.
             events: Events::quiet(),
             counts: Arc::clone(&cluster.counts),
             health: Health::new(false, Events::quiet(), Arc::clone(&cluster.counts)),
@@ -84,7 +87,7 @@ impl Part {
         &self.basis.settings
     }
 
-    /// Joins the others, behind the address that the cluster's own node listens on.
+    /// Starts the group's Raft node, sharing the main node's listener.
     pub(crate) async fn start(self, doors: Doors<Service>) -> Result<Node, Error> {
         let Self { basis, directory, store, replica, .. } = self;
         let writer = Writer::start(store, basis.settings.events.clone())?;

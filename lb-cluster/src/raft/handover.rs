@@ -1,17 +1,17 @@
-//! Who may be voted for before the present leader's lease ends: whom that leader itself has named.
+//! Authorises leadership transfer votes, which may be granted before the leader's lease expires.
 //!
-//! A vote in a handover bypasses leases, which all else rests on. openraft takes the candidate's word that it is one;
-//! here it counts only when the leader has said so.
+//! Such a vote bypasses the leases on which VIP safety depends. openraft trusts the candidate's
+//! transfer flag; lb accepts it only if the leader has named that candidate.
 
 use crate::runtime::{now, since, timeout};
 use crate::state::NodeId;
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How long a candidate may be ahead of its leader's word.
+/// Maximum time a vote request waits for the leader's transfer announcement.
 const AHEAD: Duration = Duration::from_millis(50);
 
-/// The last handover that a leader announced.
+/// Most recent leadership transfer announced by a leader.
 #[derive(Debug)]
 pub(super) struct Handover {
     named: watch::Sender<Option<(NodeId, Instant)>>,
@@ -19,17 +19,18 @@ pub(super) struct Handover {
 }
 
 impl Handover {
-    /// None yet. One that is announced is valid for some time.
+    /// Creates an empty record. Each announcement remains valid for `valid`.
     pub(super) fn new(valid: Duration) -> Self {
         Self { named: watch::Sender::new(None), valid }
     }
 
-    /// The leader names its successor.
+    /// Records the successor named by the leader.
     pub(super) fn announce(&self, successor: NodeId) {
         self.named.send_replace(Some((successor, now())));
     }
 
-    /// Whether a candidate was named; waits a little, since the leader's word may be on its way.
+    /// Returns whether the leader named `candidate`, waiting briefly in case the announcement is
+    /// still in flight.
     pub(super) async fn allows(&self, candidate: NodeId) -> bool {
         let mut named = self.named.subscribe();
         let is_it = |named: &Option<(NodeId, Instant)>| {

@@ -1,4 +1,5 @@
-//! A way to another node that shared health and shared tables use.
+//! Client for requests to a peer that bypass the Raft log: health, tables, secrets, handovers and
+//! configuration pushes.
 
 use super::Error;
 use super::departure::Word;
@@ -11,11 +12,11 @@ use crate::state::NodeId;
 use crate::transport::{self, Link};
 use std::time::Duration;
 
-/// A way to another node.
+/// Client for non-Raft requests to one peer.
 pub struct Line {
     to: NodeId,
     link: Link,
-    /// The other node is of a version that knows no tallies; none: that is to be found out.
+    /// Whether the peer predates acknowledged table updates, or `None` if not determined yet.
     is_old: Option<bool>,
 }
 
@@ -24,30 +25,31 @@ impl Line {
         Self { to, link, is_old: None }
     }
 
-    /// Where it leads.
+    /// Returns the peer's ID.
     pub fn to(&self) -> NodeId {
         self.to
     }
 
-    /// Says something, and hears the answer.
+    /// Sends a shared health frame and returns the peer's response.
     ///
     /// # Errors
-    /// There is none within `limit`.
+    /// Fails if no response arrives within `limit`.
     pub async fn confer(&mut self, frame: Frame, limit: Duration) -> Result<Frame, Error> {
         let answer = self.ask(Request::Health(frame), limit).await;
         fitting(answer, |answer| if let Answer::Health(frame) = answer { Some(frame) } else { None })
     }
 
-    /// Says something of tables; true: the other wants to hear all that this node has counted.
+    /// Sends stick table updates. Returns true if the peer requests a full sync.
     ///
     /// # Errors
-    /// There is no answer within `limit`.
+    /// Fails if no response arrives within `limit`.
     pub(crate) async fn share(&mut self, tally: Tally, limit: Duration) -> Result<bool, Error> {
         let unsure = self.is_old.is_none().then(|| tally.parcel.clone());
         let old = match self.is_old {
             Some(true) => Request::Share(tally.parcel),
             _ => match (self.ask(Request::Tally(tally), limit).await, unsure) {
-                // A node that takes a parcel without its tally is of a version that knows no tallies.
+                // Retry in the old format; a peer that accepts only that format predates
+                // acknowledgements.
                 (Err(transport::Error::Refused(_)), Some(parcel)) => Request::Share(parcel),
                 (answer, _) => {
                     self.is_old = answer.is_ok().then_some(false);
@@ -60,25 +62,25 @@ impl Line {
         wanted(answer)
     }
 
-    /// Says something of connections that run on at this node; true: the other sends their packets here.
+    /// Sends a handover message. Returns true if the peer relays packets to this node.
     ///
     /// # Errors
-    /// There is no answer within `limit`, or the other knows nothing of this.
+    /// Fails if no response arrives within `limit` or the peer does not support relaying.
     pub(crate) async fn depart(&mut self, word: Word, limit: Duration) -> Result<bool, Error> {
         let answer = self.ask(Request::Depart(word), limit).await;
         fitting(answer, |answer| if let Answer::Departed(relays) = answer { Some(relays) } else { None })
     }
 
-    /// Says what this node has of TLS, and hears what the other has.
+    /// Exchanges secret replication sync messages with the peer.
     ///
     /// # Errors
-    /// There is no answer within `limit`.
+    /// Fails if no response arrives within `limit`.
     pub(crate) async fn compare(&mut self, letter: Letter, limit: Duration) -> Result<Letter, Error> {
         let answer = self.ask(Request::Compare(letter), limit).await;
         fitting(answer, |answer| if let Answer::Compared(letter) = answer { Some(letter) } else { None })
     }
 
-    /// The node there answers, and is the one that it was.
+    /// Returns whether the peer responds and still has the expected node ID.
     pub(crate) async fn answers(&mut self, limit: Duration) -> bool {
         matches!(self.ask(Request::Members, limit).await, Ok(Answer::Members(_)))
     }
@@ -87,10 +89,10 @@ impl Line {
         ask(&mut self.link, Some(self.to), request, limit).await
     }
 
-    /// Asks something about the file of configuration.
+    /// Sends a configuration push request.
     ///
     /// # Errors
-    /// There is no answer within `limit`; or the other refuses, for it is of a version that knows nothing of this.
+    /// Fails if no response arrives within `limit` or the peer does not support pushes.
     pub(crate) async fn file(&mut self, asked: Ask, limit: Duration) -> Result<Told, transport::Error> {
         match ask(&mut self.link, Some(self.to), Request::File(asked), limit).await? {
             Answer::File(told) => Ok(told),
@@ -103,7 +105,7 @@ fn wanted(answer: Result<Answer, transport::Error>) -> Result<bool, Error> {
     fitting(answer, |answer| if let Answer::Shared(wanted) = answer { Some(wanted) } else { None })
 }
 
-/// The content of an answer, if it is one to the request.
+/// Extracts the payload of a response, failing if its type does not match the request.
 fn fitting<T>(
     answer: Result<Answer, transport::Error>,
     content: impl FnOnce(Answer) -> Option<T>,

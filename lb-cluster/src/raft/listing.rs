@@ -1,9 +1,10 @@
-//! What the configuration lists beside what the cluster is made of: they may differ, and then the cluster counts.
+//! Compares the configured node list with the Raft membership. If they differ, the Raft membership
+//! is authoritative.
 
 use super::Seat;
 use crate::state::Member;
 
-/// What differs, for the operator.
+/// Returns one warning for each difference between the Raft membership and the configured nodes.
 pub(super) fn differences(seats: &[Seat], listed: &[Member]) -> Vec<String> {
     let mut found = Vec::new();
     for member in listed {

@@ -1,5 +1,5 @@
-//! Raft's log and vote: all of it in memory, where reading needs no disk, and each change handed to the store's
-//! thread. Snapshots keep it short.
+//! Raft log and vote storage. Reads are served from memory and writes go to the store's thread.
+//! Snapshots keep the log short.
 
 use super::Types;
 use super::encoding::{decode, encode};
@@ -14,14 +14,14 @@ use std::io;
 use std::ops::RangeBounds;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// The log of one node; clones are the same log.
+/// Shared handle to one node's Raft log.
 #[derive(Clone, Debug)]
 pub(super) struct Log {
     mirror: Arc<Mutex<Mirror>>,
     writer: Writer,
 }
 
-/// What the disk has, or is about to have.
+/// In-memory copy of the log, including writes that are not durable yet.
 #[derive(Debug, Default)]
 struct Mirror {
     vote: Option<VoteOf<Types>>,
@@ -31,10 +31,10 @@ struct Mirror {
 }
 
 impl Log {
-    /// A log as the store has it.
+    /// Loads the log from the store's contents.
     ///
     /// # Errors
-    /// The store holds what is no log.
+    /// Fails if an entry or its metadata cannot be decoded.
     pub(super) fn new(contents: &Contents, writer: Writer) -> io::Result<Self> {
         let entry = |(index, bytes): (&u64, &Vec<u8>)| Ok((*index, decode(bytes)?));
         let mirror = Mirror {
@@ -89,7 +89,7 @@ impl RaftLogStorage<Types> for Log {
 
     async fn save_committed(&mut self, committed: Option<LogIdOf<Types>>) -> io::Result<()> {
         self.mirror().committed = committed;
-        // To know less of what is committed costs a restart some waiting, so no flush is spent on it.
+        // No flush: a stale commit index only delays recovery after a restart.
         self.writer.write(vec![Write::Note(Fact::Committed, encode(&committed)?)], Box::new(drop)).await;
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! The replicated state behind openraft's trait. It lives in memory; its snapshots are on disk.
+//! openraft state machine for the replicated state. The state is in memory and its snapshots are on
+//! disk.
 
 use super::Replica;
 use super::Types;
@@ -16,10 +17,10 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// A state as it travels and rests.
+/// Serialised state, as stored and sent in snapshots.
 type Bytes = Vec<u8>;
 
-/// What all entries up to one of them led to.
+/// Replicated state and membership as of the last applied log entry.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Applied {
     last: Option<LogIdOf<Types>>,
@@ -27,49 +28,50 @@ pub(super) struct Applied {
     pub(super) state: State,
 }
 
-/// The state machine of one node; clones are the same.
+/// Shared handle to one node's Raft state machine.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
     replica: Arc<Replica>,
     snapshot: Arc<Mutex<Option<Applied>>>,
-    /// Held while a snapshot is written: one that was built here and one that came from the leader may meet.
+    /// Serialises snapshot writes, since a local snapshot can race with one received from the
+    /// leader.
     keeping: Arc<tokio::sync::Mutex<()>>,
     writer: Writer,
 }
 
 impl Machine {
-    /// The machine as the last snapshot left it; the log brings it further.
+    /// Restores the state machine from the last snapshot. Raft then replays the log.
     ///
     /// # Errors
-    /// The store holds what is no snapshot.
+    /// Fails if the stored snapshot cannot be decoded.
     #[cfg(test)]
     pub(super) fn new(contents: &Contents, writer: Writer) -> io::Result<Self> {
         Ok(Self::on(Arc::new(Replica::of(contents)?), writer))
     }
 
-    /// The machine that brings a replica further which is as the last snapshot left it.
+    /// Creates a state machine that updates `replica`, which must match the last snapshot.
     pub(super) fn on(replica: Arc<Replica>, writer: Writer) -> Self {
         let kept = replica.applied().clone();
         let snapshot = kept.last.is_some().then_some(kept);
         Self { replica, snapshot: Arc::new(Mutex::new(snapshot)), keeping: Arc::default(), writer }
     }
 
-    /// A copy of the state.
+    /// Returns a copy of the replicated state.
     pub(super) fn state(&self) -> State {
         self.applied().state.clone()
     }
 
-    /// The holder of the addresses.
+    /// Returns the recorded VIP holder.
     pub(super) fn holder(&self) -> Option<Tenure> {
         self.applied().state.holder()
     }
 
-    /// How often they went to a preferred node.
+    /// Returns the number of VIP handovers to a preferred node.
     pub(super) fn yields(&self) -> u32 {
         self.applied().state.yields()
     }
 
-    /// What is said of servers, unless it is of the revision that is known.
+    /// Returns the health verdicts unless their revision equals `known`.
     pub(super) fn verdicts(&self, known: Option<u64>) -> Option<Verdicts> {
         let applied = self.applied();
         let verdicts = applied.state.health();
@@ -80,8 +82,8 @@ impl Machine {
         self.replica.applied()
     }
 
-    /// Keeps a snapshot, unless a newer one is kept: the log before that is gone already. The log before a snapshot may
-    /// go only when the snapshot is on disk.
+    /// Persists a snapshot, unless a newer one exists whose log prefix may already be purged. The
+    /// log may be purged only once the snapshot is durable.
     async fn keep(&self, snapshot: Applied) -> io::Result<()> {
         let _turn = self.keeping.lock().await;
         let kept =
@@ -96,7 +98,7 @@ impl Machine {
 }
 
 impl Applied {
-    /// The place in the log; 0 before there is any.
+    /// Returns the index of the last applied entry, or 0 if there is none.
     pub(super) fn place(&self) -> u64 {
         self.last.as_ref().map_or(0, |last| last.index)
     }

@@ -1,7 +1,8 @@
-//! The only room that names openraft: its types, and this crate's store and state behind its traits.
+//! Integration with openraft. This is the only module that uses its types; it implements openraft's
+//! traits on this crate's store and state.
 //!
-//! The version is pinned: 0.10 has what the holder of an address needs (pre-votes, and the instant at which a majority
-//! was last heard), and 0.9 has not.
+//! The openraft version is pinned: the VIP lease needs pre-vote and the time of the last quorum
+//! acknowledgement, which 0.10 provides and 0.9 does not.
 
 mod admission;
 mod agree;
@@ -37,7 +38,7 @@ pub use status::{Role, Seat, Status};
 #[cfg(test)]
 pub(crate) use {network::is_snapshot, node::Door, prepared::Basis};
 
-/// What Raft runs on.
+/// Async runtime used by openraft.
 #[cfg(not(test))]
 type Runtime = openraft::impls::TokioRuntime;
 #[cfg(test)]
@@ -52,7 +53,7 @@ use crate::state::{Decision, Member, NodeId, Outcome};
 use std::fmt;
 
 openraft::declare_raft_types!(
-    /// What this cluster's Raft is made of.
+    /// Type configuration for openraft.
     pub Types: D = Decision, R = Outcome, NodeId = NodeId, Node = Member, AsyncRuntime = Runtime,
 );
 

@@ -1,4 +1,4 @@
-//! openraft's requests over the transport.
+//! Wire messages between nodes, and openraft's network traits implemented on the transport.
 
 use super::Types;
 use super::departure::Word;
@@ -26,25 +26,25 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-/// A piece of a snapshot, in bytes.
+/// Size of a snapshot chunk, in bytes.
 pub(super) const CHUNK: usize = 512 << 10;
-/// Within so many longest election timeouts one piece has arrived: who lacks it may be needed for a majority, and all that is
-/// lost should be over within five.
+/// Timeout per snapshot chunk, in maximum election timeouts. The receiver may be needed for a
+/// quorum, and recovery from any loss should take at most five.
 const CHUNK_LIMIT: u32 = 3;
 
-/// A connection without a way is used again within this time.
+/// Time for which a dropped client's connection may be reused.
 const LASTS: Duration = Duration::from_secs(2);
 
-/// A request with its address.
+/// Request together with its intended recipient.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Envelope {
-    /// Whom it is for. An emptied node has the name and the address of the one that it was, and must not be taken for
-    /// it. `None`: whoever is there.
+    /// ID of the intended recipient, or `None` for any. A wiped node keeps its name and address,
+    /// and must not be mistaken for its former identity.
     pub(super) to: Option<NodeId>,
     pub(super) request: Request,
 }
 
-/// What nodes ask one another. The order is the wire's format: new ones go to the end.
+/// Request between nodes. Variant order is part of the wire format: only append.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Request {
     Append(AppendEntriesRequest<Types>),
@@ -52,29 +52,29 @@ pub(super) enum Request {
     PreVote(VoteRequest<Types>),
     Snapshot(Piece),
     Transfer(TransferLeaderRequest<Types>),
-    /// Asks for a node's id, and whether it knows of a cluster.
+    /// Requests the node's ID, its configured members and whether it is in a cluster.
     Census,
-    /// The leader is asked to have this decided.
+    /// Proposal forwarded to the leader, without retries.
     Propose(Decision),
-    /// Could you serve on the addresses?
+    /// Queries whether the node is healthy enough to hold the VIPs.
     Condition,
-    /// The leader is asked to have this decided, maybe not for the first time.
+    /// Proposal forwarded to the leader, possibly as a retry.
     Agree(Decision),
-    /// The leader is asked how far one must be to know all that is decided.
+    /// Requests the leader's read index.
     ReadPlace,
-    /// What there is to tell of servers' health.
+    /// Shared health check updates.
     Health(Frame),
-    /// Asks for the members of the cluster.
+    /// Requests the cluster's member list.
     Members,
-    /// What a node has counted in shared tables.
+    /// Stick table updates in the old format, without acknowledgements.
     Share(Parcel),
-    /// A message of the last holder of the addresses about its connections.
+    /// Handover message from the previous VIP holder about its connections.
     Depart(Word),
-    /// A message about certificates and ticket secrets.
+    /// Sync message for certificates and ticket secrets.
     Compare(Letter),
-    /// What a node has counted in shared tables, and how far nodes have heard each other.
+    /// Stick table updates with acknowledgements.
     Tally(Tally),
-    /// A question about the file of configuration.
+    /// Configuration push request.
     File(Ask),
     /// `cluster add-node`, forwarded to the leader.
     AddNode(Member),
@@ -82,12 +82,12 @@ pub(super) enum Request {
     RemoveNode(NodeId),
 }
 
-/// Their answers.
+/// Response to a `Request`.
 #[derive(Serialize, Deserialize)]
 pub(super) enum Answer {
     Append(AppendEntriesResponse<Types>),
     Vote(VoteResponse<Types>),
-    /// `None`: there are more pieces to come.
+    /// Result of installing a snapshot, or `None` if more chunks are expected.
     Snapshot(Option<SnapshotResponse<Types>>),
     Transfer(TransferLeaderResponse<Types>),
     Census(Census),
@@ -95,16 +95,16 @@ pub(super) enum Answer {
     Condition {
         fit: bool,
     },
-    /// The place in the log, and the outcome.
+    /// Log index and outcome of a committed proposal.
     Agreed(u64, Outcome),
     ReadPlace(u64),
-    /// Nothing was done, and why.
+    /// The request had no effect, for the given reason.
     Vain(String),
     Health(Frame),
     Members(Vec<Member>),
-    /// True: all that the node has counted is wanted.
+    /// True if the responder requests a full sync of the stick tables.
     Shared(bool),
-    /// True: packets of these connections are sent on.
+    /// True if the responder relays packets to the requester.
     Departed(bool),
     Compared(Letter),
     File(Told),
@@ -112,13 +112,13 @@ pub(super) enum Answer {
     MembershipChanged(NodeId),
 }
 
-/// What a request is, to whom looks at the wire.
+/// Returns whether an encoded request carries a snapshot chunk.
 #[cfg(test)]
 pub(crate) fn is_snapshot(request: &[u8]) -> bool {
     decode::<Envelope>(request).is_ok_and(|envelope| matches!(envelope.request, Request::Snapshot(_)))
 }
 
-/// A piece of a snapshot.
+/// One chunk of a snapshot transfer.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Piece {
     pub(super) vote: VoteOf<Types>,
@@ -128,27 +128,28 @@ pub(super) struct Piece {
     pub(super) last: bool,
 }
 
-/// What a node says of itself before there is a cluster.
+/// A node's identity and state, queried during bootstrap and before it is added.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Census {
     pub(super) node: NodeId,
-    /// The node has never been in a cluster.
+    /// Whether the node has never been in a cluster.
     pub(super) empty: bool,
-    /// The nodes that its configuration lists.
+    /// Nodes listed in the responder's configuration.
     pub(super) listed: Vec<Member>,
 }
 
-/// Makes ways to nodes.
+/// Factory for openraft's per-peer clients.
 pub(super) struct Network {
     pub(super) caller: Caller,
     pub(super) rota: Rota,
     pub(super) counts: Arc<Counts>,
-    /// The longest election timeout.
+    /// Maximum election timeout.
     pub(super) election: Duration,
     pub(super) left: Left,
 }
 
-/// Connections whose way is gone, each with the time when it went. A vote has a way of its own, and no time to make a connection to a far node.
+/// Connections of dropped clients, with the time of the drop. Each vote uses a new client and has
+/// no time to connect to a distant node.
 type Left = Arc<Mutex<BTreeMap<NodeId, (Instant, Connection)>>>;
 
 fn lock(left: &Left) -> MutexGuard<'_, BTreeMap<NodeId, (Instant, Connection)>> {
@@ -176,13 +177,13 @@ impl RaftNetworkFactory<Types> for Network {
     }
 }
 
-/// The way to one node, for one purpose: heartbeats have their own.
+/// openraft client for one peer. Heartbeats use a separate client.
 pub(super) struct Peer {
     node: NodeId,
     link: Link,
     counts: Arc<Counts>,
     chunk_limit: Duration,
-    /// Turns, where this way is for heartbeats.
+    /// Heartbeat schedule, set only on heartbeat clients.
     rota: Option<Rota>,
     left: Left,
 }
@@ -195,10 +196,10 @@ impl Drop for Peer {
     }
 }
 
-/// Asks a node, and waits for its answer no longer than `limit`.
+/// Sends `request` and waits at most `limit` for the response.
 ///
 /// # Errors
-/// Errors of [`Link::call`], or the answer is none of Raft's.
+/// Fails if [`Link::call`] fails or the response cannot be decoded.
 pub(super) async fn ask(
     link: &mut Link,
     to: Option<NodeId>,
@@ -219,7 +220,7 @@ impl Peer {
         }
         asked.map_err(|error| match error {
             Error::Refused(_) | Error::Malformed(_) => RPCError::Network(NetworkError::new(&error)),
-            // Trying again at once would not help.
+            // `Unreachable` makes openraft back off; an immediate retry would not help.
             error => RPCError::Unreachable(Unreachable::new(&error)),
         })
     }

@@ -1,4 +1,4 @@
-//! A node: its store, its Raft, and its place among the others.
+//! A running Raft node with its store and background tasks.
 
 use super::agree::Links;
 use super::condition::{Conditions, ask_others};
@@ -29,32 +29,33 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
 
-/// The longest decision, in bytes.
+/// Maximum encoded size of a log entry's payload, in bytes.
 const MAX_DECISION: usize = 64 << 10;
-/// Within which a decision is committed, or its proposer is told that it is not.
+/// Time after which an uncommitted proposal is reported as failed.
 pub(super) const DECIDE: Duration = Duration::from_secs(2);
 
-/// Why a node cannot start, or not do what it was asked.
+/// Error starting a node or executing a request on it.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The data-dir cannot be used.
+    /// The data directory is unusable.
     #[error(transparent)]
     Store(#[from] crate::store::Error),
-    /// The address cannot be listened on.
+    /// The cluster address cannot be bound.
     #[error("cannot listen on {address} for the other nodes: {source}")]
     Listen {
-        /// Where.
+        /// Address that could not be bound.
         address: SocketAddr,
-        /// Why.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// The node's thread cannot start, or what its data-dir holds is damaged.
+    /// A thread cannot be spawned, or the stored data is corrupt.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The settings make no sense.
+    /// The settings are invalid.
     #[error("{0}")]
     Settings(String),
-    /// No majority, no leader, or too late. It may be decided later, or never.
+    /// There is no quorum or leader, or the request timed out. The entry may still be committed
+    /// later.
     #[error("not committed: {0}")]
     NotCommitted(String),
     /// The node has stopped.
@@ -62,17 +63,17 @@ pub enum Error {
     Stopped(String),
 }
 
-/// What it takes to answer the others.
+/// Parameters for accepting connections from other nodes.
 pub(crate) struct Door {
-    /// The name and the proof of this node.
+    /// This node's name and credentials.
     pub(crate) caller: Caller,
-    /// The nodes that may ask.
+    /// Nodes allowed to connect.
     pub(crate) roster: Roster,
-    /// Where it is counted.
+    /// Transport counters to update.
     pub(crate) counters: Arc<Counters>,
 }
 
-/// A running node. What it runs ends when it is dropped; [`Node::stop`] waits for it.
+/// A running Raft node. Dropping it aborts its tasks; [`Node::stop`] also waits for them.
 pub struct Node {
     pub(super) raft: Raft,
     machine: Machine,
@@ -86,7 +87,7 @@ pub struct Node {
     rota: Rota,
     pub(super) writer: Writer,
     pub(super) links: Links,
-    /// The longest election timeout.
+    /// Maximum election timeout.
     pub(super) election: Duration,
     pub(super) started: Instant,
     tasks: Tasks,
@@ -94,10 +95,10 @@ pub struct Node {
 }
 
 impl Node {
-    /// Waits until no promise of an earlier life can hurt, and joins the others.
+    /// Waits until any lease granted before a restart has expired, then starts Raft.
     ///
     /// # Errors
-    /// What the data-dir holds is damaged, or its disk fails.
+    /// Fails if the stored data is corrupt or the disk fails.
     pub async fn start(prepared: Prepared) -> Result<Self, Error> {
         let replica = prepared.replica();
         let events = prepared.settings().events.clone();
@@ -110,7 +111,7 @@ impl Node {
         .await
     }
 
-    /// Joins the others, wherever the log is written and however the node is asked.
+    /// Starts a node with a caller-supplied log writer and listener.
     #[cfg(test)]
     pub(crate) async fn join<F: Future<Output = ()> + Send + 'static>(
         basis: Basis,
@@ -122,7 +123,7 @@ impl Node {
         Self::join_with(replica, basis, writer, directory, open).await
     }
 
-    /// Joins the others, with a replica that is looked at already.
+    /// Starts a node on an existing `replica`, which other components may already be reading.
     pub(super) async fn join_with<F: Future<Output = ()> + Send + 'static>(
         replica: Arc<Replica>,
         basis: Basis,
@@ -208,12 +209,13 @@ impl Node {
         })
     }
 
-    /// What this node knows now.
+    /// Returns the current Raft status.
     pub fn status(&self) -> Status {
         Status::of(&self.metrics.borrow_watched())
     }
 
-    /// Brings a copy of the status up to date. Without a change there is only a leader's clock to be read, and the node's end.
+    /// Refreshes `status` if needed. Without a change notification, only a leader's acknowledgement
+    /// times or a shutdown can alter it.
     pub(crate) fn renew(&self, status: &mut Status, has_changed: bool) {
         let metrics = self.metrics.borrow_watched();
         if has_changed || status.role == Role::Leader || metrics.running_state.is_err() {
@@ -221,98 +223,103 @@ impl Node {
         }
     }
 
-    /// Messages of the last holder of the addresses about its connections.
+    /// Returns the inbox for handover messages from previous VIP holders.
     pub(crate) fn relaying(&self) -> &Relaying {
         &self.relaying
     }
 
-    /// When a leader last sent something to this node.
+    /// Returns the time of the last `AppendEntries` request from a leader.
     pub fn leader_heard(&self) -> Option<Instant> {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has Raft's clock stand still or go on. It makes elections and heartbeats, and wakes the thread a hundred times a second.
+    /// Pauses (`true`) or resumes Raft's timer, which drives elections and heartbeats and wakes the
+    /// thread 100 times per second.
     pub fn rest(&self, rests: bool) {
         self.raft.runtime_config().tick(!rests);
     }
 
-    /// Has the others hear now that this node leads, or half of them.
+    /// Sends a heartbeat to all followers, or to the half selected by the heartbeat schedule.
     pub(crate) fn beat(&self) {
         self.rota.begin(&rota::others(&self.metrics.borrow_watched()));
-        // A Raft that has no room for the order is about to send them something anyway.
+        // If Raft's command queue is full, it is about to contact the followers anyway.
         let _ = self.raft.trigger().heartbeat().now_or_never();
     }
 
-    /// Asks the others whether they would have this node lead, and has it elected if so. No leader that is heard is disturbed.
+    /// Runs a pre-vote and, if that succeeds, an election. This does not disrupt a reachable
+    /// leader.
     pub(crate) async fn campaign(&self) {
-        // A node that has stopped leads nobody.
+        // An error means that the node has stopped, so there is nothing to do.
         let _ = self.raft.trigger().elect(true).await;
     }
 
-    /// Says whether this node could serve on the addresses; who leads asks.
+    /// Sets whether this node is healthy enough to hold the VIPs, as reported to the leader.
     pub fn set_fit(&self, fit: bool) {
         self.conditions.set_own(fit);
     }
 
-    /// Waits until who leads asks.
+    /// Waits for a health query from the leader.
     pub(crate) async fn asked(&self) {
         self.conditions.asked().await;
     }
 
-    /// Another has said lately that it could; known while this node leads.
+    /// Returns whether `node` recently reported that it can hold the VIPs. Only the leader has this
+    /// information.
     pub fn is_fit(&self, node: NodeId) -> bool {
         self.conditions.is_fit(node)
     }
 
-    /// Another could serve in place of this node, which leads and could not.
+    /// Returns whether `node` is healthy and unaffected by the fault that makes this leader
+    /// unhealthy.
     pub(crate) fn is_fitter(&self, node: NodeId) -> bool {
         self.conditions.is_fitter(node)
     }
 
-    /// How often a holder has given the addresses to a preferred node.
+    /// Returns the number of VIP handovers to a preferred node.
     pub fn yields(&self) -> u32 {
         self.machine.yields()
     }
 
-    /// Tells when something that [`Node::status`] says has changed.
+    /// Subscribes to changes of [`Node::status`].
     pub fn changes(&self) -> Changes {
         Changes { data: self.raft.data_metrics(), server: self.raft.server_metrics() }
     }
 
-    /// A copy of what the cluster decided, as far as this node has applied it.
+    /// Returns a copy of the replicated state as applied on this node.
     pub fn state(&self) -> State {
         self.machine.state()
     }
 
-    /// The holder of the addresses, as far as this node has applied what the cluster decided.
+    /// Returns the VIP holder according to the locally applied state.
     pub fn holder(&self) -> Option<Tenure> {
         self.machine.holder()
     }
 
-    /// What is said of servers' health, where that is another revision.
+    /// Returns the health verdicts unless their revision equals `known`.
     pub fn verdicts(&self, known: Option<u64>) -> Option<Verdicts> {
         self.machine.verdicts(known)
     }
 
-    /// A way to another node, to confer about servers' health.
+    /// Creates a client for non-Raft requests to a peer.
     pub fn line(&self, to: NodeId, member: Member) -> Line {
         Line::new(to, Link::new(self.caller.clone(), member))
     }
 
-    /// What the transport turned away.
+    /// Returns the transport counters, which include rejected connections.
     pub fn counters(&self) -> &Counters {
         &self.counters
     }
 
-    /// How long the disk has been at its present work.
+    /// Returns how long the current disk write has been in progress.
     pub fn disk_stalled(&self) -> Duration {
         self.writer.stalled()
     }
 
-    /// Has something decided, on whichever node leads, and returns when it is committed and applied there.
+    /// Proposes `decision` through the leader and returns once the leader has committed and applied
+    /// it.
     ///
     /// # Errors
-    /// The decision is not committed within two seconds: there is no majority, or no leader.
+    /// Fails if the entry is not committed within two seconds, for lack of a quorum or leader.
     pub async fn propose(&self, decision: Decision) -> Result<Outcome, Error> {
         if !fits(&decision) {
             return Ok(Outcome::Refused(format!("The change is longer than {MAX_DECISION} bytes.")));
@@ -341,10 +348,11 @@ impl Node {
         }
     }
 
-    /// Waits until this node has applied all that was committed before the call: what it tells then is not old.
+    /// Waits until this node has applied everything committed before the call, making subsequent
+    /// reads linearisable.
     ///
     /// # Errors
-    /// There is no majority that vouches for it.
+    /// Fails if no quorum confirms the leadership.
     pub async fn read_barrier(&self) -> Result<(), Error> {
         let read = self.raft.ensure_linearizable(openraft::ReadPolicy::ReadIndex);
         match timeout(DECIDE, read).await {
@@ -354,24 +362,25 @@ impl Node {
         }
     }
 
-    /// Has another voter lead. It bypasses leases: the addresses must have been released before.
+    /// Transfers leadership to voter `to`. This bypasses leases, so the VIPs must already be
+    /// released.
     ///
     /// # Errors
-    /// This node does not lead, or has stopped.
+    /// Fails if this node is not the leader or has stopped.
     pub async fn transfer(&self, to: NodeId) -> Result<(), Error> {
         if self.status().role != Role::Leader {
             return Err(Error::NotCommitted("this node does not lead".to_owned()));
         }
-        // The successor asks this node for its vote, too.
+        // Record the successor locally as well, since it also requests this node's vote.
         self.handover.announce(to);
         self.raft.trigger().transfer_leader(to).await.map_err(stopped)
     }
 
-    /// Takes a node in that is empty and listens, in place of the one that had its name, if any: it copies the log
-    /// first, then votes.
+    /// Adds a running, empty node, replacing any member of the same name. It replicates the log as
+    /// a learner before it becomes a voter.
     ///
     /// # Errors
-    /// The node does not answer, is in a cluster already, or there is no majority.
+    /// Fails if the node is unreachable or already in a cluster, or if there is no quorum.
     pub async fn admit(&self, member: Member) -> Result<NodeId, Error> {
         match membership::remote_leader(&self.status()) {
             Some(leader) => membership::forward(&self.caller, leader, Request::AddNode(member)).await,
@@ -379,10 +388,10 @@ impl Node {
         }
     }
 
-    /// Takes a node out. The holder of the addresses must have released them before.
+    /// Removes a node from the cluster. If it holds the VIPs, it must release them first.
     ///
     /// # Errors
-    /// There is no majority.
+    /// Fails if there is no quorum.
     pub async fn remove(&self, node: NodeId) -> Result<(), Error> {
         match membership::remote_leader(&self.status()) {
             Some(leader) => {
@@ -392,7 +401,7 @@ impl Node {
         }
     }
 
-    /// Ends the node, and waits until all that it was given is on disk.
+    /// Stops the node and waits until all pending writes are durable.
     pub async fn stop(mut self) {
         self.tasks.shutdown().await;
         self.writer.end();
@@ -403,21 +412,21 @@ impl Node {
 
 #[cfg(test)]
 impl Node {
-    /// The cluster is between two memberships.
+    /// Returns whether the cluster is in joint consensus.
     pub(crate) fn is_between(&self) -> bool {
         self.metrics.borrow_watched().membership_config.membership().get_joint_config().len() > 1
     }
 }
 
-/// Changes of a node's status: a leader's when others answer, and a follower's when its log or its leader is another, so not with
-/// each heartbeat.
+/// Notifications of Raft status changes. A leader is notified when followers respond; a follower
+/// when its log or leader changes, but not on every heartbeat.
 pub struct Changes {
     data: WatchReceiverOf<Types, RaftDataMetrics<Types>>,
     server: WatchReceiverOf<Types, RaftServerMetrics<Types>>,
 }
 
 impl Changes {
-    /// Waits for the next. False: the node has stopped, and there is none.
+    /// Waits for the next change. Returns false if the node has stopped.
     pub async fn next(&mut self) -> bool {
         tokio::select! {
             biased;
@@ -427,19 +436,20 @@ impl Changes {
     }
 }
 
-/// True when as many decisions as one request carries fit into a frame.
+/// Returns whether `decision` is small enough for a full batch of entries to fit in one frame.
 pub(super) fn fits(decision: &Decision) -> bool {
     encode(decision).is_ok_and(|bytes| bytes.len() <= MAX_DECISION)
 }
 
-/// Keeps silent until no promise of an earlier life can hurt.
+/// Waits until every lease that this node may have granted before its restart has expired.
 async fn quarantine(longest: Duration, writer: &Writer, election: Duration) -> io::Result<()> {
     let wait = sleep(longest.mul_f64(1.2));
     #[cfg(test)]
     if crate::sim::is_without(5) {
         return Ok(());
     }
-    // A crash in here must not shorten the next one's wait.
+    // Persist the longer timeout first, so that a crash during the wait cannot shorten the next
+    // quarantine.
     writer.flush(vec![Write::Set(Fact::Election, encode(&longest)?)]).await?;
     wait.await;
     writer.flush(vec![Write::Set(Fact::Election, encode(&election)?)]).await

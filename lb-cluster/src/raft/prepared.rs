@@ -1,5 +1,5 @@
-//! What a node needs before it can start: all that can fail for reasons that an operator can mend, and may need
-//! privileges that the process gives up later. Nothing here makes a thread.
+//! Start-up preparation: every step that can fail because of operator error or that needs
+//! privileges the process later drops. Spawns no threads.
 
 use super::encoding::decode;
 use super::{Error, Group, Part, Replica, Service};
@@ -17,73 +17,75 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// As many entries as one request carries fit in a frame.
+/// Maximum number of entries per `AppendEntries` request, chosen so that they fit in one frame.
 const ENTRIES_PER_REQUEST: u64 = 15;
-/// Entries between two snapshots, and those kept behind the last one for who lags a little.
+/// Number of entries between snapshots, and (below) the number retained for lagging followers.
 const SNAPSHOT_EVERY: u64 = 1000;
 const KEPT_BEHIND: u64 = 500;
-/// The shortest election timeout: below, a busy machine fences itself.
+/// Lower limit of the maximum election timeout. With less, a loaded machine would fence itself.
 pub const MIN_ELECTION: Duration = Duration::from_millis(300);
 
-/// What a node is started with.
+/// Configuration of a cluster node.
 pub struct Settings {
-    /// The cluster's name.
+    /// Name of the cluster.
     pub cluster: String,
-    /// This node, as it is listed.
+    /// This node's entry in the configured node list.
     pub me: Member,
-    /// Where it listens for the others.
+    /// Address on which to accept connections from other nodes.
     pub listen: SocketAddr,
-    /// All nodes, this one included.
+    /// All configured nodes, including this one.
     pub listed: Vec<Member>,
-    /// How it proves itself.
+    /// Credentials with which this node authenticates.
     pub identity: Identity,
-    /// What it keeps.
+    /// Directory for persistent state.
     pub data_dir: PathBuf,
-    /// How often a leader tells that it is there.
+    /// Interval between leader heartbeats.
     pub heartbeat: Duration,
-    /// After how long without a leader others are asked for votes: a random time between the two.
+    /// Minimum and maximum of the randomised election timeout.
     pub election: (Duration, Duration),
-    /// How long a new leader waits before it holds, since guards of its predecessor's kind end late. The same on all nodes.
+    /// Delay before a new leader acquires the VIPs, for guards that close late on its predecessor.
+    /// Must be equal on all nodes.
     pub succession: Duration,
-    /// Nodes that take the addresses back once they are fit, the best one first.
+    /// Names of the nodes that reclaim the VIPs once healthy, best first.
     pub preferred: Vec<String>,
-    /// Where it tells what happens.
+    /// Log for cluster events.
     pub events: Events,
-    /// Where it counts.
+    /// Metrics to update.
     pub counts: Arc<Counts>,
-    /// The health of servers, as far as it is shared.
+    /// Shared health check state.
     pub health: Health,
-    /// Stick tables that all nodes share.
+    /// Stick table replication state.
     pub shares: Shares,
 }
 
-/// A node that can start.
+/// Node whose listener is bound and whose store is open, ready to start.
 pub struct Prepared {
     pub(super) basis: Basis,
     pub(super) listener: TcpListener,
     pub(super) directory: Directory,
     pub(super) store: Store,
-    /// Groups of addresses with holders of their own.
+    /// Additional VIP groups, each with its own Raft instance.
     pub(super) parts: Vec<Part>,
     pub(super) doors: Doors<Service>,
     replica: Arc<Replica>,
 }
 
-/// What it is, wherever it keeps its log.
+/// Settings, identity and stored data of a node, independent of its storage backend.
 pub(crate) struct Basis {
     pub(crate) settings: Settings,
     pub(crate) config: Arc<Config>,
-    /// The terms that nodes who elect one another must have alike, beside the times.
+    /// Identity of the Raft instance. Peers must agree on it and on the timeouts to connect.
     pub(super) charter: String,
     pub(super) node: NodeId,
     pub(super) contents: Contents,
 }
 
 impl Prepared {
-    /// Binds the address, opens the data-dir, and verifies what is in it.
+    /// Binds the cluster address, opens the data directory and verifies its contents.
     ///
     /// # Errors
-    /// The settings make no sense, the data-dir is damaged or in use, or the address cannot be bound.
+    /// Fails if the settings are invalid, the data directory is corrupt or locked, or the address
+    /// cannot be bound.
     pub fn new(settings: Settings) -> Result<Self, Error> {
         let config = Arc::new(config(&settings)?);
         let listen = settings.listen;
@@ -101,10 +103,11 @@ impl Prepared {
         Ok(Self { basis, listener, directory, store, parts, doors, replica })
     }
 
-    /// Has each group of addresses held by a node of its own. The first is the cluster's leader's, who has no need of another log.
+    /// Gives each VIP group its own holder. The cluster leader holds the first group; each further
+    /// group gets a separate Raft log.
     ///
     /// # Errors
-    /// The log of a group is damaged, or cannot be written.
+    /// Fails if a group's log is corrupt or not writable.
     pub fn spread(mut self, groups: &[Group]) -> Result<Self, Error> {
         if let [first, others @ ..] = groups {
             self.basis.charter = first.charter(&self.basis.settings.cluster);
@@ -115,36 +118,38 @@ impl Prepared {
         Ok(self)
     }
 
-    /// The parts that elect holders of the other groups, and the doors that they are asked behind.
+    /// Takes the additional VIP groups and returns them with the shared listener's service
+    /// registry.
     pub(crate) fn take_parts(&mut self) -> (Vec<Part>, Doors<Service>) {
         (std::mem::take(&mut self.parts), self.doors.clone())
     }
 
-    /// What this node will have of what all know alike; it has its last snapshot of it already.
+    /// Returns the local replica of the cluster state, initialised from the last snapshot.
     pub fn replica(&self) -> Arc<Replica> {
         Arc::clone(&self.replica)
     }
 
-    /// What Raft knows this node by.
+    /// Returns this node's Raft ID.
     pub fn node(&self) -> NodeId {
         self.basis.node
     }
 
-    /// The settings.
+    /// Returns the node's settings.
     pub fn settings(&self) -> &Settings {
         &self.basis.settings
     }
 }
 
 impl Basis {
-    /// Of a node whose store is open.
+    /// Builds the Raft configuration and reads the node ID from an opened store's contents.
     pub(crate) fn new(settings: Settings, contents: Contents) -> Result<Self, Error> {
         let (config, node) = (Arc::new(config(&settings)?), identity(&contents)?);
         Ok(Self { charter: settings.cluster.clone(), settings, config, node, contents })
     }
 
-    /// How long the node must keep silent first: a voter that restarts has forgotten which leases it granted, so all of
-    /// them must be over, also by a clock that runs slow, and also those of a longer timeout that it had before.
+    /// Returns the longest lease that this node may have granted, considering its previous election
+    /// timeout too. A restarted voter has forgotten its leases, so its quarantine must outlast
+    /// them, even on a slow clock.
     pub(super) fn longest_lease(&self) -> io::Result<Duration> {
         let before = self.contents.fact(Fact::Election).map(decode::<Duration>).transpose()?;
         Ok(before.unwrap_or_default().max(self.settings.election.1))

@@ -1,4 +1,4 @@
-//! What this node has of what all know alike, for others than Raft.
+//! Read access to the local copy of the replicated state, for components outside Raft.
 
 use super::encoding::decode;
 use super::machine::Applied;
@@ -8,7 +8,7 @@ use std::io;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// The state, and where in the log it is.
+/// Local copy of the replicated state, with its applied log index.
 #[derive(Debug)]
 pub struct Replica {
     applied: Mutex<Applied>,
@@ -22,10 +22,10 @@ impl Default for Replica {
 }
 
 impl Replica {
-    /// As the last snapshot left it.
+    /// Loads the replica from the last snapshot.
     ///
     /// # Errors
-    /// The store holds what is no snapshot.
+    /// Fails if the stored snapshot cannot be decoded.
     pub(super) fn of(contents: &Contents) -> io::Result<Self> {
         let applied: Applied = contents.fact(Fact::Snapshot).map(decode).transpose()?.unwrap_or_default();
         let place = watch::Sender::new(applied.place());
@@ -36,19 +36,19 @@ impl Replica {
         self.applied.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells that there is more.
+    /// Publishes the current applied index to subscribers.
     pub(super) fn moved(&self) {
         let place = self.applied().place();
         self.place.send_replace(place);
     }
 
-    /// Looks at the state, and at the place in the log that it is of.
+    /// Calls `look` with the state and its applied log index, under the lock.
     pub fn look<T>(&self, look: impl FnOnce(&State, u64) -> T) -> T {
         let applied = self.applied();
         look(&applied.state, applied.place())
     }
 
-    /// Tells when the place has changed.
+    /// Subscribes to changes of the applied log index.
     pub fn places(&self) -> watch::Receiver<u64> {
         self.place.subscribe()
     }

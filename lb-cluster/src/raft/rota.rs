@@ -1,5 +1,6 @@
-//! Turns in which followers hear their leader. With half of the others a leader is a majority, so while all answer, one half of them hears
-//! one heartbeat, and the other half the next: leases are prolonged as often as if all heard each, at half the cost.
+//! Alternating heartbeat schedule. The leader and half of its followers form a quorum, so while all
+//! respond, each heartbeat goes to one half in turn. The lease is renewed just as often, at half
+//! the cost.
 
 use super::Types;
 use crate::state::NodeId;
@@ -8,29 +9,30 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-/// Heartbeats that all hear after one of them was not answered before the next.
+/// Number of heartbeats sent to all followers after one of them fails to respond in time.
 const PROBATION: u32 = 20;
 
-/// The turns of one leader's heartbeats; clones are the same.
+/// Shared handle to a leader's heartbeat schedule.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Rota(Arc<Mutex<Turns>>);
 
 #[derive(Debug, Default)]
 struct Turns {
-    /// Heartbeats are so rare that all have to hear each.
+    /// Whether the heartbeat interval is too long for any follower to be skipped.
     are_rare: bool,
-    /// For how many heartbeats more all have their turn.
+    /// Remaining number of heartbeats that go to all followers.
     probation: u32,
-    /// Which half was left out last.
+    /// Selects the half of the followers that was skipped last.
     odd: bool,
-    /// Nodes that are left out of this heartbeat.
+    /// Followers skipped in the current heartbeat.
     off: BTreeSet<NodeId>,
-    /// Nodes that are still to answer this heartbeat.
+    /// Followers that have not yet responded to the current heartbeat.
     waited: BTreeSet<NodeId>,
 }
 
 impl Rota {
-    /// Turns for heartbeats so long after each other. A follower has to hear its leader three times in the longest election timeout.
+    /// Creates a schedule. Followers are skipped only if each still receives three heartbeats per
+    /// maximum election timeout.
     pub(super) fn new(heartbeat: Duration, election: Duration) -> Self {
         Self(Arc::new(Mutex::new(Turns { are_rare: heartbeat * 2 * 3 > election, ..Turns::default() })))
     }
@@ -39,17 +41,18 @@ impl Rota {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Begins the next heartbeat. `others`: the other voters, where half of them and this node are a majority.
+    /// Starts a heartbeat round. `others` lists the other voters, or is empty if skipping half of
+    /// them is unsafe.
     pub(super) fn begin(&self, others: &[NodeId]) {
         self.lock().begin(others);
     }
 
-    /// True once where a node does not hear the present heartbeat.
+    /// Returns whether to skip `node` in the current round. Returns true at most once per round.
     pub(super) fn leaves_out(&self, node: NodeId) -> bool {
         self.lock().off.remove(&node)
     }
 
-    /// A node has answered.
+    /// Records a heartbeat response from `node`.
     pub(super) fn answered(&self, node: NodeId) {
         self.lock().waited.remove(&node);
     }
@@ -67,8 +70,8 @@ impl Turns {
     }
 }
 
-/// The other voters, if half of them and this node are a majority: so it is while the cluster has an odd number of them, and is not
-/// between two memberships.
+/// Returns the other voters if half of them plus this node form a quorum, and an empty list
+/// otherwise. That requires an odd number of voters and no joint consensus.
 pub(super) fn others(metrics: &RaftMetrics<Types>) -> Vec<NodeId> {
     let [voters] = metrics.membership_config.membership().get_joint_config().as_slice() else {
         return Vec::new();
@@ -81,7 +84,7 @@ pub(super) fn others(metrics: &RaftMetrics<Types>) -> Vec<NodeId> {
 mod tests {
     use super::*;
 
-    /// The nodes that hear the next heartbeat.
+    /// Starts a round and returns the IDs of the nodes that receive the heartbeat.
     fn beat(rota: &Rota, others: &[NodeId]) -> Vec<u64> {
         rota.begin(others);
         others.iter().filter(|node| !rota.leaves_out(**node)).map(|node| node.0).collect()

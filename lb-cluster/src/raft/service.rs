@@ -1,4 +1,4 @@
-//! What a node answers to the others.
+//! Handles requests from other nodes.
 
 use super::agree::{answer_agree, answer_read};
 use super::condition::Conditions;
@@ -22,13 +22,13 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 
-/// The longest snapshot that is taken, in bytes: the state is bounded far below.
+/// Maximum accepted snapshot size in bytes, far above the bound on the state's size.
 const MAX_SNAPSHOT: usize = 32 << 20;
 
-/// When a leader last sent something.
+/// Shared time of the last `AppendEntries` request from a leader.
 pub(super) type Heard = Arc<Mutex<Option<Instant>>>;
 
-/// Answers for one node.
+/// Request handler of one Raft node.
 pub(crate) struct Service {
     pub(super) heard: Heard,
     pub(super) conditions: Conditions,
@@ -41,7 +41,7 @@ pub(crate) struct Service {
     pub(super) node: NodeId,
     pub(super) listed: Vec<Member>,
     pub(super) handover: Arc<Handover>,
-    /// Snapshots that arrive, by the name of who sends them.
+    /// Partly received snapshots, by sender name.
     pub(super) arriving: Mutex<HashMap<String, Vec<u8>>>,
 }
 
@@ -110,7 +110,7 @@ impl Service {
             Request::AddNode(member) => {
                 Ok(membership::response(membership::admit(raft, &self.caller, member).await))
             }
-            // The leader must release its addresses first.
+            // The leader must release its VIPs before it can be removed.
             Request::RemoveNode(node) if node == self.node => {
                 Ok(Answer::Vain("that node is the leader".to_owned()))
             }
@@ -133,7 +133,7 @@ impl Service {
         status.seats.iter().any(|seat| seat.voter && seat.member.name == peer.name)
     }
 
-    /// True when this node takes a peer for the leader.
+    /// Returns whether `peer` is the current leader according to this node.
     fn leads(&self, peer: &Member) -> bool {
         let status = Status::of(&self.raft.metrics().borrow_watched());
         let leader = status.seats.iter().find(|seat| Some(seat.node) == status.leader);

@@ -1,4 +1,4 @@
-//! What a node knows of the cluster at one instant.
+//! Snapshot of a node's Raft status.
 
 use super::Types;
 use crate::runtime;
@@ -8,62 +8,63 @@ use openraft::{Instant as _, RaftMetrics, ServerState};
 use std::collections::BTreeMap;
 use std::time::Instant;
 
-/// What a node does in its term.
+/// Raft role of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The node copies the log and has no vote (yet).
+    /// The node replicates the log but does not vote.
     Learner,
     /// The node follows a leader, or waits for one.
     Follower,
-    /// The node asks for votes.
+    /// The node is requesting votes.
     Candidate,
-    /// The node leads.
+    /// The node is the leader of its term.
     Leader,
-    /// The node has stopped: by will, or since its disk failed.
+    /// The node has shut down, on request or after a disk failure.
     Stopped,
 }
 
-/// A node that the cluster is made of.
+/// Entry of the Raft membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seat {
     /// The node's id.
     pub node: NodeId,
     /// The node's name and address.
     pub member: Member,
-    /// The node votes.
+    /// Whether the node is a voter rather than a learner.
     pub voter: bool,
 }
 
-/// A copy, which borrows nothing of Raft.
+/// Owned snapshot of a node's Raft status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// This node.
+    /// This node's ID.
     pub node: NodeId,
-    /// What it does.
+    /// This node's Raft role.
     pub role: Role,
-    /// In which term.
+    /// Current Raft term.
     pub term: u64,
-    /// The leader, as far as this node knows.
+    /// Current leader, if known to this node.
     pub leader: Option<NodeId>,
-    /// The members of the cluster. Empty before there is one.
+    /// Members of the cluster. Empty before bootstrap.
     pub seats: Vec<Seat>,
-    /// The latest instant at which what a majority answered had been sent: the base of the lease. `None` when this node
-    /// does not lead; and it means nothing with one voter.
+    /// Send time of the latest request acknowledged by a quorum, from which the VIP lease is
+    /// measured. `None` unless this node leads; meaningless with a single voter.
     pub quorum_acked: Option<Instant>,
-    /// When what others answered last had been sent, as far as this node leads and they did.
+    /// Per follower: send time of the last request it acknowledged. Empty unless this node leads.
     pub acked: BTreeMap<NodeId, Instant>,
-    /// An entry of this term is committed: before that a leader does not know what its predecessors promised.
+    /// Whether an entry of the current term is committed. Until then, a leader's state may lack its
+    /// predecessors' commits.
     pub settled: bool,
-    /// The cluster has taken this node out, as far as the node has heard.
+    /// Whether this node has learned of its removal from the cluster.
     pub removed: bool,
-    /// The last entry of the log.
+    /// Index of the last log entry.
     pub last: Option<u64>,
-    /// The last entry that this node applied.
+    /// Index of the last applied log entry.
     pub applied: Option<u64>,
 }
 
 impl Status {
-    /// What a node is called; of one that is no member (any more) its id.
+    /// Returns the name of `node`, or its ID if it is not a member.
     pub fn name(&self, node: NodeId) -> String {
         let seat = self.seats.iter().find(|seat| seat.node == node);
         seat.map_or_else(|| node.to_string(), |seat| seat.member.name.clone())
@@ -84,7 +85,7 @@ impl Status {
             member: member.clone(),
             voter: voters.contains(node),
         });
-        // A node that is taken out hears of the beginning of that, and seldom of the end.
+        // A removed node receives the joint configuration, but rarely the final one.
         let latest = metrics.membership_config.membership().get_joint_config().last();
         let left_out = latest.is_some_and(|latest| !latest.contains(&metrics.id));
         let committed = metrics.local_committed.as_ref();
@@ -117,8 +118,8 @@ fn acked(metrics: &RaftMetrics<Types>) -> BTreeMap<NodeId, Instant> {
     all.filter_map(|(node, acked)| Some((*node, instant(**acked.as_ref()?)?))).collect()
 }
 
-/// An instant of Raft's clock on ours. The clocks are read in this order so that what comes out is never later than it
-/// was: a lease counts from it.
+/// Converts an instant from Raft's clock to ours. The order of the two clock reads ensures that the
+/// result errs early, since a lease is measured from it.
 fn instant(raft: InstantOf<Types>) -> Option<Instant> {
     let now = runtime::now();
     now.checked_sub(raft.elapsed())

@@ -8,17 +8,17 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Long enough for a machine that has much else to do.
+/// Timeout generous enough for a heavily loaded machine.
 const SOON: Duration = Duration::from_secs(30);
 const HEARTBEAT: Duration = Duration::from_millis(100);
 const ELECTION: (Duration, Duration) = (Duration::from_millis(500), Duration::from_millis(1000));
 
-/// Nodes in one process, each with an address and a data-dir of its own.
+/// In-process test cluster. Each node has its own address and data directory.
 struct Cluster {
     authority: Authority,
     home: TempDir,
     listed: Vec<Member>,
-    /// So many create the cluster, and list nobody else.
+    /// Number of initial members. Their configurations list only each other.
     founders: usize,
     nodes: Vec<Option<Node>>,
 }
@@ -69,7 +69,7 @@ impl Cluster {
             };
             match started {
                 Ok(node) => break Some(node),
-                // The thread of an earlier life has not let go of the file yet.
+                // The previous instance's writer thread still holds the database lock.
                 Err(Error::Store(crate::store::Error::Locked { .. })) => {}
                 Err(error) => panic!("{error}"),
             }
@@ -107,7 +107,7 @@ impl Cluster {
         tokio::time::timeout(SOON, reached).await.unwrap_or_else(|_| panic!("{:#?}", states()))
     }
 
-    /// Has something decided through a node, however often the leader changes meanwhile on a busy machine.
+    /// Commits `decision` through node `index`, retrying across leader changes on a loaded machine.
     async fn decide(&self, index: usize, decision: &Decision) {
         let decided = async {
             loop {
@@ -121,7 +121,8 @@ impl Cluster {
         tokio::time::timeout(SOON, decided).await.unwrap();
     }
 
-    /// The one leader that all running nodes agree on, once it knows what is committed.
+    /// Waits until all running nodes agree on a leader that has committed an entry in its term, and
+    /// returns its index.
     async fn leader(&self) -> usize {
         self.until(|cluster| {
             let all: Vec<(usize, Status)> =
@@ -139,7 +140,7 @@ impl Cluster {
 
 fn weight(weight: u32) -> Decision {
     let change = Change::Weight { backend: "b".into(), server: "s".into(), weight };
-    // Each is a request of its own.
+    // Use a distinct request ID per weight, so that proposals are not deduplicated.
     let id = RequestId { node: NodeId(1), life: u64::from(weight), number: 1 };
     Decision::Change(Box::new(Proposal { id, floor: 0, change, base: 0, by: By::default(), at: 0 }))
 }
@@ -156,7 +157,7 @@ async fn three_nodes_elect_lose_and_elect_again() {
     let mut cluster = Cluster::new(3);
     cluster.start(0).await;
     cluster.start(1).await;
-    // Two of three listed nodes create nothing, though they are a majority.
+    // Two of three configured nodes must not bootstrap, although they are a majority.
     tokio::time::sleep(Duration::from_millis(600)).await;
     assert!(cluster.running().all(|(_, node)| node.status().seats.is_empty()));
     cluster.start(2).await;
@@ -164,14 +165,14 @@ async fn three_nodes_elect_lose_and_elect_again() {
     let term = cluster.node(first).status().term;
     assert!(cluster.node(first).status().quorum_acked.is_some());
 
-    // A change through a node that does not lead is on all of them.
+    // A change proposed on a follower reaches all nodes.
     let follower = (first + 1) % 3;
     cluster.decide(follower, &weight(1)).await;
     cluster.until(|cluster| cluster.running().all(|(_, node)| has(node, &weight(1))).then_some(())).await;
     let leader = cluster.leader().await;
     cluster.node(leader).read_barrier().await.unwrap();
 
-    // The leader is lost: another leads in a later term, and nothing that was acknowledged is.
+    // After the leader stops, another is elected in a later term and no acknowledged entry is lost.
     let first = cluster.leader().await;
     cluster.stop(first).await;
     let second = cluster.leader().await;
@@ -179,12 +180,12 @@ async fn three_nodes_elect_lose_and_elect_again() {
     assert!(cluster.node(second).status().term > term);
     cluster.decide(second, &weight(2)).await;
 
-    // It comes back with what it had, and hears what it missed.
+    // The old leader restarts from its disk and catches up.
     cluster.start(first).await;
     cluster.until(|cluster| has(cluster.node(first), &weight(2)).then_some(())).await;
     assert_eq!(cluster.node(first).state().changes().size().0, 1);
 
-    // Leadership is handed over on demand.
+    // Leadership is transferred on request.
     let target = (cluster.leader().await + 1) % 3;
     while cluster.node(target).status().role != Role::Leader {
         let leader = cluster.leader().await;
@@ -192,7 +193,7 @@ async fn three_nodes_elect_lose_and_elect_again() {
         tokio::time::sleep(Duration::from_millis(300)).await;
     }
 
-    // Without a majority nothing is decided, and the proposer is told.
+    // Without a quorum, proposals and reads fail.
     let leader = cluster.leader().await;
     for other in (0..3).filter(|index| *index != leader) {
         cluster.stop(other).await;
@@ -214,7 +215,7 @@ async fn an_emptied_node_is_a_new_one_that_takes_the_old_ones_seat() {
     cluster.stop(lost).await;
     std::fs::remove_dir_all(cluster.data_dir(lost)).unwrap();
     cluster.start(lost).await;
-    // It neither votes nor leads before it is admitted.
+    // The wiped node neither votes nor leads until it is added.
     assert!(cluster.node(lost).status().seats.is_empty());
     let leader = || {
         cluster.until(|cluster| {
@@ -234,11 +235,12 @@ async fn an_emptied_node_is_a_new_one_that_takes_the_old_ones_seat() {
     let seats = cluster.node(leader).status().seats;
     assert_eq!(seats.iter().filter(|seat| seat.voter).count(), 3);
     assert!(seats.iter().all(|seat| seat.node != old));
-    // To admit it again changes nothing.
+    // Adding the node again is a no-op.
     assert_eq!(cluster.node(leader).admit(cluster.listed[lost].clone()).await.unwrap(), new);
 }
 
-/// Nobody but the node that came in can lead, and it needs the vote of one that was away then and has never heard of it.
+/// Only the newly added node can be elected, and it needs the vote of a node that was down when it
+/// joined.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn who_came_in_is_let_in_by_a_voter_that_was_away() {
     let mut cluster = Cluster::new(4);
@@ -257,13 +259,14 @@ async fn who_came_in_is_let_in_by_a_voter_that_was_away() {
             Err(error) => eprintln!("{error}"),
         }
     }
-    // Another founder misses a change that the new node has: it cannot lead either.
+    // Make another initial member miss an entry that the new node has, so that it cannot be elected
+    // either.
     let behind = loop {
         let leader = cluster.leader().await;
         let behind = (0..3).find(|index| ![leader, away].contains(index)).unwrap();
         let last = cluster.node(behind).status().last;
         cluster.stop(behind).await;
-        // Two of four decide nothing, but both have it.
+        // Two of four nodes cannot commit the entry, but both append it.
         let _ = cluster.node(leader).propose(weight(7)).await;
         if cluster.node(3).status().last > last {
             break behind;

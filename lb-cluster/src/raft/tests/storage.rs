@@ -14,7 +14,7 @@ use openraft::{RaftLogReader, StorageError};
 use std::path::Path;
 use tempfile::TempDir;
 
-/// Opens it, as soon as the thread of its earlier life has let go.
+/// Opens the store, retrying until the previous writer thread has released its lock.
 async fn open(path: &Path) -> (Directory, Log, Machine) {
     loop {
         let directory = Directory::open(path).unwrap();
@@ -46,7 +46,7 @@ fn the_store_does_what_openraft_demands() {
     runtime.block_on(Suite::test_all(Builder)).unwrap();
 }
 
-/// What is the same after a restart: the vote, what is committed, where the log begins and ends, and the snapshot.
+/// The vote, commit index, log bounds and snapshot survive a restart.
 #[tokio::test]
 async fn a_restart_finds_all_that_was_promised() {
     let home = tempfile::tempdir().unwrap();
