@@ -1,19 +1,19 @@
-//! When the addresses are announced: at once and often after a move, then ever more seldom, for ever. A neighbour that
-//! was cut off at the move heals itself.
+//! Schedule of VIP announcements: a burst after a move, then exponential backoff that never stops.
+//! A neighbour that missed the move thus recovers eventually.
 
 use super::Moment;
 use std::time::Duration;
 
-/// How many follow one another quickly.
+/// Number of announcements in a burst, and (below) the interval between them.
 const BURST: u32 = 6;
 const QUICK: Duration = Duration::from_millis(50);
-/// The pauses after that: each twice the one before.
+/// First interval after a burst, which doubles each time up to the maximum below.
 const FIRST: Duration = Duration::from_millis(500);
 const LAST: Duration = Duration::from_secs(30);
-/// Bursts may come one after the other; announcements do not come faster than this.
+/// Minimum interval between announcements, even if bursts are restarted continuously.
 const LEAST: Duration = Duration::from_millis(20);
 
-/// A schedule.
+/// Schedule of gratuitous ARP and neighbour advertisements for the VIPs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Announcer {
     sent: u32,
@@ -21,12 +21,13 @@ pub struct Announcer {
 }
 
 impl Announcer {
-    /// Begins anew: the address was taken, a link or a member came back, or another claimed the address.
+    /// Restarts the burst after the VIPs were acquired, a link or member recovered, or another host
+    /// claimed a VIP.
     pub fn burst(&mut self) {
         self.sent = 0;
     }
 
-    /// True when one is due; it then counts as sent.
+    /// Returns whether an announcement is due, and if so records it as sent.
     pub fn due(&mut self, now: Moment) -> bool {
         let due = self.last.is_none_or(|last| now >= last + self.pause());
         if due {

@@ -1,36 +1,39 @@
-//! The good order in which a holder lets go when it has time: what runs may end, while new clients are served still; then for a
-//! moment requests for connections are passed over, so that what began meanwhile ends as well. Clients' systems repeat such a
-//! request after a second.
+//! Graceful drain before the VIPs are released.
+//!
+//! Existing connections get time to finish while new clients are still served. New SYNs are then
+//! dropped briefly, so that connections opened in the meantime can finish too. Clients retransmit a
+//! dropped SYN after a second.
 
 use std::time::Duration;
 
-/// How long what ran when the end was asked for may go on.
+/// Maximum wait for the connections that were open when the drain started.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long nobody is let in, at most ...
+/// Maximum time for which new connections are refused before the VIPs are released.
 const MOMENT: Duration = Duration::from_millis(200);
-/// ... and at least: connections that were being made are to be served.
+/// Minimum time for which new connections are refused, so that handshakes in progress are served.
 const HANDSHAKE: Duration = Duration::from_millis(20);
 
-/// What is to be done now.
+/// Next action of a drain.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing yet.
+    /// Keep waiting.
     Wait,
-    /// Nobody new is to be let in.
+    /// Stop accepting new connections.
     Refuse,
-    /// The addresses may go.
+    /// Release the VIPs.
     Leave,
 }
 
-/// How far it has come.
+/// Progress of a graceful drain.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Farewell {
-    /// When it was said that nobody is let in.
+    /// Time since the start of the drain at which new connections were first refused.
     refused: Option<Duration>,
 }
 
 impl Farewell {
-    /// `since`: the time since the end was asked for; what runs that is older than that, and all that runs.
+    /// Returns the next action. `since` is the drain's age, `earlier` the number of connections
+    /// that predate it, and `all` the total.
     pub(super) fn step(&mut self, since: Duration, earlier: usize, all: usize) -> Step {
         match self.refused {
             Some(at) if since >= at + if all == 0 { HANDSHAKE } else { MOMENT } => Step::Leave,

@@ -1,8 +1,10 @@
-//! What a node holds its addresses by: the engine's leave to listen, and where addresses are on interfaces, a keeper.
+//! The VIP backend of a node: the engine's listen lease, plus a VIP agent if the VIPs are added to
+//! interfaces.
 //!
-//! The leave ends by itself, but in this process. So an address that is held by listening alone (`bind-only`) gives every
-//! invariant but I1 under a pause: one that is stopped keeps the sockets that it listened on, and the kernel takes connections on
-//! them that nobody answers until they are reset.
+//! The listen lease expires on its own, but only this process enforces it. `bind-only` VIPs
+//! therefore satisfy every invariant except I1 while the process is paused: a stopped process keeps
+//! its listening sockets, and the kernel accepts connections that go unanswered until they are
+//! reset.
 
 use super::farewell::{Farewell, Step};
 use super::keeper::Remote;
@@ -14,32 +16,33 @@ use lb_core::listen::Permit;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// The engine's leave to listen, and the keeper of addresses on interfaces.
+/// VIP backend that combines the engine's listen lease with an optional VIP agent.
 #[derive(Debug)]
 pub struct Grip {
     permit: Permit,
     keeper: Option<Remote>,
-    /// Scripts that say whether this node may hold.
+    /// Status of the `track-script` commands, which must pass for this node to hold the VIPs.
     watch: Option<Arc<Mutex<Watch>>>,
-    /// Leave was granted for what is over, and withdrawn.
+    /// Whether the listen lease was revoked because it had already expired when granted.
     late: bool,
-    /// How often that was.
+    /// Number of listen leases revoked for being granted too late.
     fenced: u64,
     farewell: Farewell,
 }
 
 impl Grip {
-    /// A grip on nothing; without a keeper no interface is touched.
+    /// Creates a backend that holds no VIPs. Without `keeper`, it never changes an interface.
     pub fn new(permit: Permit, keeper: Option<Remote>) -> Self {
         Self { permit, keeper, watch: None, late: false, fenced: 0, farewell: Farewell::default() }
     }
 
-    /// The node is fit only while these scripts succeed.
+    /// Makes the node healthy only while the scripts behind `watch` pass.
     pub fn watching(self, watch: Option<Watch>) -> Self {
         self.watching_with(watch.map(|watch| Arc::new(Mutex::new(watch))))
     }
 
-    /// The same, where other addresses depend on the scripts as well.
+    /// Makes the node healthy only while the scripts behind `watch` pass, sharing them with other
+    /// VIP groups.
     pub fn watching_with(mut self, watch: Option<Arc<Mutex<Watch>>>) -> Self {
         self.watch = watch;
         self
@@ -58,12 +61,12 @@ impl Hands for Grip {
     }
 
     fn guard(&mut self, until: Instant) {
-        // Sockets listen before packets for the addresses are let in.
+        // Start listening before the guard admits packets to the VIPs.
         self.permit.grant(until);
         if let Some(keeper) = &mut self.keeper {
             keeper.guard(until);
         }
-        // A process that was paused in between has granted leave for a time that is over.
+        // If the process was paused, the lease just granted may already have expired.
         if now() >= until {
             self.permit.withdraw();
             self.late = true;

@@ -1,81 +1,83 @@
-//! The holder: what a node sees goes in, what it has to do comes out, in the order in which it has to be done.
+//! The VIP state machine: takes a node's observations and returns the actions to execute, in order.
 
 use super::{Announcer, Lease, Moment};
 use std::time::Duration;
 
-/// Less than this before its end, a lease is not worth the taking.
+/// Minimum remaining lease time for which the VIPs are acquired.
 const WORTHWHILE: Duration = Duration::from_millis(8);
-/// A guard is prolonged when that gains as much.
+/// Minimum extension for which the guard is renewed.
 const GAIN: Duration = Duration::from_millis(5);
-/// How long a node may be unfit before it gives the addresses away.
+/// Time for which a node may be unhealthy before it hands over the VIPs.
 const PATIENCE: Duration = Duration::from_millis(300);
-/// How often the addresses themselves are prolonged: the kernel keeps them for a second.
+/// Interval between refreshes of the VIPs, whose lifetime in the kernel is one second.
 const REFRESH: Duration = Duration::from_millis(300);
-/// After a guard was lost, the addresses are taken again at once the first time. While that goes on they go to another node that
-/// is fit; without one, each time they are taken later.
+/// Initial and maximum backoff before reacquiring the VIPs after losing the guard. The first loss
+/// has no backoff; during a backoff, the VIPs go to a healthy node if there is one.
 const SHY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// A guard that lasted so long is trusted again.
+/// Time for which the guard must have held for the backoff to reset.
 const TRUSTED: Duration = Duration::from_secs(10);
 
-/// What a node sees at one moment.
+/// Inputs to one step of the VIP state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sight {
-    /// The clock.
+    /// Current monotonic time.
     pub now: Moment,
-    /// The term, when this node leads in it and an entry of it is committed.
+    /// Current term, if this node is the leader and has committed an entry in that term.
     pub leads: Option<u64>,
-    /// When that was sent which a majority has answered last.
+    /// Send time of the latest request acknowledged by a quorum.
     pub acked: Option<Moment>,
-    /// The interfaces have carrier, and what listens on the addresses answers.
+    /// Whether the interfaces have carrier and the listeners on the VIPs are responsive.
     pub fit: bool,
-    /// Another node that may hold the addresses is fit.
+    /// Whether another node that is eligible to hold the VIPs is healthy.
     pub other_fit: bool,
-    /// The guard is in place, and took the last prolongation.
+    /// Whether the guard is installed and accepted the last renewal.
     pub guarded: bool,
-    /// The node is to give the addresses away: it stops, an operator asked, or it is about to hand over.
+    /// Whether the node must give up the VIPs, because of shutdown, an operator's request or a
+    /// handover.
     pub leaving: bool,
-    /// A link or a member came back, or another claimed an address.
+    /// Whether a link or member recovered or another host claimed a VIP, which calls for new
+    /// announcements.
     pub stirred: bool,
 }
 
-/// What is to be done. Whoever does it, does all of it in order, and reads the clock again after `Guard`: one that was
-/// set too late is withdrawn, and seen as not guarded.
+/// Action of the VIP state machine. The caller must execute all actions in order and recheck the
+/// clock after `Guard`: a guard opened too late must be closed and reported as not guarded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Puts the guard in place, closed.
+    /// Installs the guard in the closed state.
     Rebuild,
-    /// Opens the guard until then, and not longer.
+    /// Opens the guard until the given time and no longer.
     Guard(Moment),
-    /// Closes it.
+    /// Closes the guard.
     Close,
-    /// Puts the addresses on their interfaces, or prolongs them.
+    /// Adds the VIPs to their interfaces or refreshes their lifetime.
     Address,
-    /// Takes them off, and closes connections to them.
+    /// Removes the VIPs from their interfaces and closes their connections.
     Remove,
-    /// Announces them.
+    /// Announces the VIPs to the neighbours.
     Announce,
-    /// The addresses are free: leadership may go to another.
+    /// Transfers leadership, which is safe because the VIPs are released.
     Transfer,
-    /// The addresses were taken in this term: what the cluster and the operator are told.
+    /// Reports to the cluster and the operator that the VIPs were acquired in this term.
     Acquired(u64),
-    /// The addresses were let go of.
+    /// Reports that the VIPs held in this term were released.
     Released(u64, Reason),
 }
 
-/// Why addresses were let go.
+/// Reason for releasing the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The lease ended: this node leads no more, or is not heard.
+    /// The lease expired, because this node lost leadership or contact with a quorum.
     Lapsed,
-    /// The guard was lost, or did not take a prolongation.
+    /// The guard was lost or could not be renewed.
     Unguarded,
-    /// This node was unfit for 300 ms, and another is fit.
+    /// This node was unhealthy for 300 ms and another node is healthy.
     Unfit,
-    /// The node was asked to.
+    /// A handover or shutdown was requested.
     Leaving,
 }
 
-/// A tenure in progress.
+/// State of the lease term in which this node currently holds the VIPs.
 #[derive(Clone, Copy, Debug)]
 struct Tenure {
     term: u64,
@@ -85,26 +87,28 @@ struct Tenure {
     announcer: Announcer,
 }
 
-/// A node's part in the question of who holds the addresses.
+/// State machine that decides when this node acquires, renews and releases the VIPs.
 #[derive(Clone, Debug)]
 pub struct Holder {
     lease: Lease,
-    /// A new leader waits so long: guards of a kind that ends later than leases do.
+    /// Delay before a new leader acquires the VIPs, for guards that close after the lease ends.
     succession: Duration,
-    /// The term in which this node leads, and since when.
+    /// Term in which this node is the leader, and the time it became leader.
     leads: Option<(u64, Moment)>,
     tenure: Option<Tenure>,
-    /// The last term in which this node held: it takes nothing in an earlier one.
+    /// Last term in which this node held the VIPs. It never acquires them in an earlier term.
     term: u64,
-    /// The term in which it gave them away by its own will: it does not take them back in it.
+    /// Term in which this node handed over voluntarily. It does not reacquire the VIPs in that
+    /// term.
     given_away: Option<u64>,
     unfit_since: Option<Moment>,
-    /// After guards were lost: until when nothing is taken, and the next pause.
+    /// Backoff after a lost guard: earliest time to reacquire the VIPs, and the next delay.
     shy: (Moment, Duration),
 }
 
 impl Holder {
-    /// A holder of nothing. `succession`: how much longer than its lease a predecessor may answer.
+    /// Creates a state machine that holds no VIPs. `succession` is how long a previous holder may
+    /// keep responding after its lease.
     pub fn new(lease: Lease, succession: Duration) -> Self {
         Self {
             lease,
@@ -118,12 +122,13 @@ impl Holder {
         }
     }
 
-    /// Until when this node holds.
+    /// Returns the expiry of this node's VIP lease, or `None` if it is not the holder.
     pub fn held_until(&self) -> Option<Moment> {
         self.tenure.map(|tenure| tenure.until)
     }
 
-    /// What is to be done now. Called often: every few milliseconds, and whenever something is seen.
+    /// Advances the state machine and returns the actions to execute. Call every few milliseconds
+    /// and whenever an input changes.
     pub fn step(&mut self, sight: &Sight) -> Vec<Action> {
         self.watch_fitness(sight);
         self.leads = sight.leads.map(|term| match self.leads {
@@ -156,7 +161,8 @@ impl Holder {
         actions
     }
 
-    /// The term and the end of the lease that this node has, if it leads and was heard.
+    /// Returns the term and expiry of the lease, if this node leads and its quorum acknowledgement
+    /// is recent enough.
     fn entitlement(&self, sight: &Sight) -> Option<(u64, Moment)> {
         let until = self.lease.end(sight.acked?);
         Some((sight.leads?, until)).filter(|_| sight.now < until)
@@ -235,13 +241,14 @@ impl Holder {
         }
     }
 
-    /// Only what is not held is handed over: a transfer bypasses leases.
+    /// Requests a leadership transfer. The VIPs must not be held, because a transfer bypasses
+    /// leases.
     fn give_away(&mut self, sight: &Sight, actions: &mut Vec<Action>) {
         self.given_away = sight.leads;
         actions.push(Action::Transfer);
     }
 
-    /// True when it was unfit for too long.
+    /// Returns whether this node has been unhealthy for at least `PATIENCE`.
     fn is_impatient(&self, sight: &Sight) -> bool {
         self.unfit_since.is_some_and(|since| sight.now >= since + PATIENCE)
     }

@@ -1,29 +1,30 @@
-//! How long a leader may answer after it was last heard.
+//! Length of the VIP lease, measured from the leader's last quorum acknowledgement.
 
 use super::Moment;
 use std::time::Duration;
 
-/// The part of E that is used: two clocks may run 8 % apart from true time and still agree on whose turn it is.
+/// Fraction of the election timeout used for the lease. Leases cannot overlap even if each clock
+/// drifts by 8%.
 const PART: (u32, u32) = (4, 5);
-/// How late a kernel's guard closes, at most.
+/// Maximum delay with which the nftables guard closes after its deadline.
 pub(super) const LATENESS: Duration = Duration::from_millis(15);
 
-/// The lease of one cluster.
+/// Duration of the VIP lease in a cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lease(Duration);
 
 impl Lease {
-    /// The lease that a longest election timeout E allows: 0.8 E - 15 ms.
+    /// Derives the lease from the maximum election timeout E: 0.8 E - 15 ms.
     pub fn new(election: Duration) -> Self {
         Self((election * PART.0 / PART.1).saturating_sub(LATENESS))
     }
 
-    /// When it ends that was heard at `acked`.
+    /// Returns the expiry of a lease based on a request sent at `acked`.
     pub fn end(&self, acked: Moment) -> Moment {
         acked + self.0
     }
 
-    /// The lease's length.
+    /// Returns the lease duration.
     pub fn length(&self) -> Duration {
         self.0
     }

@@ -1,8 +1,10 @@
-//! Who answers for the virtual addresses: the leader, while its lease lasts, and nobody else at any instant.
+//! VIP ownership. At any instant, only the leader holds the VIPs, and only while its lease is
+//! valid.
 //!
-//! A voter that heard the leader promises to elect no other for the time E (the longest election timeout). So what the
-//! leader sent at instant A, once a majority has answered it, keeps every other leader away until A + E on their clocks.
-//! The lease ends earlier than that: clocks run at different rates, and a guard closes a little late.
+//! A voter that receives a message from the leader promises not to elect another for time E, the
+//! maximum election timeout. A message sent at time A and acknowledged by a quorum therefore
+//! excludes any other leader until A + E on the voters' clocks. The lease ends earlier, to allow
+//! for clock drift and for the guard closing slightly late.
 
 mod announce;
 mod farewell;
@@ -22,77 +24,81 @@ pub use preference::{Peer, Preference};
 use kernel::{Connection, Place};
 use std::time::{Duration, Instant};
 
-/// A reading of a node's monotonic clock: the time since some instant of its own.
+/// Reading of a node's monotonic clock, as an offset from an arbitrary origin.
 pub type Moment = Duration;
 
-/// What carries out a holder's actions, in their order. Nothing here waits: what became of them is sensed.
+/// Backend that executes the VIP state machine's actions in order. Methods do not block; `sense`
+/// reports the results.
 pub trait Hands: Send {
-    /// Puts the guard in place, closed.
+    /// Installs the guard in the closed state.
     fn rebuild(&mut self);
-    /// Opens the guard until an instant.
+    /// Opens the guard until `until`.
     fn guard(&mut self, until: Instant);
-    /// Closes it.
+    /// Closes the guard.
     fn close(&mut self);
-    /// Puts the addresses on their interfaces, or prolongs them.
+    /// Adds the VIPs to their interfaces or refreshes their lifetime.
     fn address(&mut self);
-    /// Takes them off, and closes connections to them.
+    /// Removes the VIPs from their interfaces and closes their connections.
     fn remove(&mut self);
-    /// Announces them.
+    /// Announces the VIPs by gratuitous ARP or neighbour advertisement.
     fn announce(&mut self);
-    /// How it is.
+    /// Returns the backend's current status.
     fn sense(&mut self) -> Sense;
-    /// Has it looked whether this node can serve, which the next sense tells.
+    /// Starts a check of whether this node can serve traffic. A later `sense` reports the result.
     fn look(&mut self) {}
-    /// The addresses are to be given away, for so long now, and what runs on them may end before: true when it is time.
+    /// Advances a graceful drain requested `_since` ago, and returns true once the VIPs may be
+    /// released.
     fn may_leave(&mut self, _since: Duration) -> bool {
         true
     }
-    /// Connections to the addresses can run on while another node holds them.
+    /// Returns whether VIP connections can continue on this node while another holds the VIPs.
     fn spares(&self) -> bool {
         false
     }
-    /// Where the addresses are; nothing where that cannot be told.
+    /// Returns each VIP with the MAC address of its interface, or an empty list if unknown.
     fn places(&mut self) -> Vec<Place> {
         Vec::new()
     }
-    /// Lets go of the addresses, but for connections to them, which run on until then. Further calls give them more time.
+    /// Releases the VIPs but keeps their established connections until `_until`. Call again to
+    /// extend the time.
     fn drain(&mut self, _until: Instant) {}
-    /// Connections end with the answer to their next request.
+    /// Makes each connection close after its next response.
     fn part(&mut self) {}
-    /// Has nobody new let in at the addresses while connections run on, or takes that back.
+    /// Stops (`true`) or resumes accepting new connections on the VIPs. Established ones continue.
     fn refuse(&mut self, _refuses: bool) {}
-    /// How many connections to the addresses run.
+    /// Returns the number of open connections to the VIPs.
     fn running(&self) -> usize {
         0
     }
-    /// Lists them, on another thread.
+    /// Returns a closure that lists the VIP connections, to be run on another thread.
     fn lister(&self) -> Box<dyn FnOnce() -> Vec<Connection> + Send> {
         Box::new(Vec::new)
     }
-    /// The addresses come from there, and packets of connections that are not this node's go there.
+    /// Starts relaying packets of non-local connections to the previous holder at `_places`.
     fn relay(&mut self, _places: &[Place]) {}
-    /// Names such connections.
+    /// Registers connections that remain on the previous holder.
     fn name(&mut self, _connections: &[Connection]) {}
-    /// All have been named: packets of others end here.
+    /// Marks the list of relayed connections as complete. Packets of all others are delivered
+    /// locally.
     fn settle(&mut self) {}
-    /// Nothing runs on any more where the addresses were; no places: nowhere.
+    /// Stops relaying to the node at `_places`, or to all nodes if the list is empty.
     fn relay_no_more(&mut self, _places: &[Place]) {}
 }
 
-/// What hands feel.
+/// Status reported by a VIP backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sense {
-    /// The guard is in place, and took the last order.
+    /// Whether the guard is installed and accepted the last command.
     pub guarded: bool,
-    /// All that was ordered has been done: what was closed is closed.
+    /// Whether all commands have taken effect, so that a closed guard is really closed.
     pub settled: bool,
-    /// This node can serve on the addresses.
+    /// Whether this node can serve traffic on the VIPs.
     pub fit: bool,
-    /// Since it was asked last, something happened for which the addresses are announced anew.
+    /// Whether an event since the last poll requires announcing the VIPs again.
     pub stirred: bool,
-    /// So often another was seen to claim an address that this node held.
+    /// Number of times another host claimed a VIP that this node held.
     pub claims: u64,
-    /// So many leases were prolonged too late.
+    /// Number of lease renewals that came too late.
     pub fenced: u64,
 }
 

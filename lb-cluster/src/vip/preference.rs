@@ -1,49 +1,52 @@
-//! `prefer`: when a holder gives the addresses to a node that should rather have them. Pure.
+//! `prefer`: decides when the holder hands the VIPs to a preferred node. No I/O.
 //!
-//! Moves cost connections, so a preferred node must have been fit for a while, and for longer each time this was done lately:
-//! a node that fails again and again does not take the addresses along. For the same reason a node that is better than the holder
-//! does not get them while one that is better still is fit and only waits out its time: one move is made, not two.
+//! A move can break connections, so a preferred node must first stay healthy for a while. The wait
+//! grows with each recent move, so that a flapping node does not drag the VIPs along. For the same
+//! reason, a better node is passed over while an even better one is healthy and still waiting: the
+//! VIPs move once, not twice.
 
 use super::Moment;
 use crate::state::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// The first wait, and the longest.
+/// Initial and maximum time for which a preferred node must be healthy before it gets the VIPs.
 const WAITS: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(600));
-/// After so long without such a move, waits are short again.
+/// Time without a move to a preferred node after which the wait resets.
 const FORGIVEN: Duration = Duration::from_secs(1200);
 
-/// A node that may hold, as the holder sees it.
+/// Candidate for the VIPs, as seen by the current holder.
 #[derive(Clone, Copy, Debug)]
 pub struct Peer<'a> {
     /// The node's id.
     pub node: NodeId,
     /// The node's name.
     pub name: &'a str,
-    /// The node answers, and could serve.
+    /// Whether the node is reachable and healthy.
     pub fit: bool,
 }
 
-/// What a node remembers of who was fit, and of moves to preferred nodes.
+/// Preference order, with the peers' health history and the backoff from earlier moves.
 #[derive(Clone, Debug, Default)]
 pub struct Preference {
     order: Vec<String>,
-    /// Since when nodes have been fit without a break.
+    /// Per peer: start of its current healthy period.
     fit_since: BTreeMap<NodeId, Moment>,
-    /// Moves that the cluster has made for it, when that changed last, and how many are forgiven.
+    /// Number of moves to preferred nodes, and (below) when it last changed and how many no longer
+    /// count for the backoff.
     moves: u32,
     changed: Moment,
     forgiven: u32,
 }
 
 impl Preference {
-    /// By name, the best first. Nodes that are not named come after those that are.
+    /// Creates the state from node names, best first. Unlisted nodes rank last.
     pub fn new(order: Vec<String>) -> Self {
         Self { order, ..Self::default() }
     }
 
-    /// Every node follows how many such moves there were, since any may be the next to decide.
+    /// Updates the cluster-wide count of moves. Every node tracks it, since any of them may be the
+    /// next holder.
     pub fn remember(&mut self, now: Moment, moves: u32) {
         if moves != self.moves {
             (self.moves, self.changed) = (moves, now);
@@ -52,12 +55,12 @@ impl Preference {
         }
     }
 
-    /// Called by who does not hold: what it saw of others before means nothing.
+    /// Clears the peers' health history. Call while this node is not the holder.
     pub fn rest(&mut self) {
         self.fit_since.clear();
     }
 
-    /// The node that should have the addresses now rather than `me`, who holds them.
+    /// Returns the node to which the holder `me` should hand the VIPs now, if any.
     pub fn better<'a>(
         &mut self,
         now: Moment,
@@ -79,11 +82,11 @@ impl Preference {
                 best = Some((rank, peer.node, since));
             }
         }
-        // The others wait for it as well: no longer than it is fit, so for one wait at most.
+        // Only the best healthy node is considered. It delays the others by at most one wait.
         best.filter(|(.., since)| now >= *since + wait).map(|(_, node, _)| node)
     }
 
-    /// Where a node stands: 0 is the best.
+    /// Returns the node's position in the preference order; 0 is the best.
     pub fn rank(&self, name: &str) -> usize {
         self.order.iter().position(|known| known == name).unwrap_or(self.order.len())
     }
@@ -114,7 +117,7 @@ mod tests {
         [Peer { node: A, name: "a", fit: a }, Peer { node: B, name: "b", fit: b }].into_iter()
     }
 
-    /// After how many seconds of fitness the first one gets them from the third.
+    /// Returns how many seconds node `a` must be healthy before holder `c` hands over to it.
     fn wait(preference: &mut Preference, from: u64) -> u64 {
         preference.rest();
         let waited = (0..1000).find(|now| preference.better(s(from + now), "c", peers(true, true)).is_some());
@@ -128,7 +131,7 @@ mod tests {
         assert_eq!(preference.better(s(9), "c", peers(false, true)), None);
         assert_eq!(preference.better(s(10), "c", peers(false, true)), Some(B));
         assert_eq!(preference.better(s(11), "b", peers(true, true)), None);
-        // A break begins it anew.
+        // An unhealthy report restarts the wait.
         assert_eq!(preference.better(s(15), "b", peers(false, true)), None);
         assert_eq!(preference.better(s(21), "b", peers(true, true)), None);
         assert_eq!(preference.better(s(31), "b", peers(true, true)), Some(A));
@@ -141,7 +144,7 @@ mod tests {
         assert_eq!(preference.better(s(1), "c", peers(true, true)), None);
         assert_eq!(preference.better(s(10), "c", peers(true, true)), None);
         assert_eq!(preference.better(s(11), "c", peers(true, true)), Some(A));
-        // A node that fails meanwhile holds up nothing.
+        // If the best node fails while waiting, the next best is chosen immediately.
         let mut preference = prefers();
         assert_eq!(preference.better(s(0), "c", peers(false, true)), None);
         assert_eq!(preference.better(s(9), "c", peers(true, true)), None);

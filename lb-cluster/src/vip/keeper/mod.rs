@@ -1,8 +1,11 @@
-//! The keeper: does to the kernel what the holder decides. It is the part that needs privileges, so where processes are
-//! split it lives in the one that keeps them, and knows from the configuration which addresses there are: no order names one.
+//! The VIP agent, which applies the VIP state machine's actions to the kernel.
 //!
-//! It does not trust whoever orders: an order to open says until when, on the system's clock, and that is never longer than
-//! a lease. When the time is over, the guard is lost, or who orders is gone, it lets go by itself.
+//! It needs privileges, so with separate processes it runs in the monitor. It takes the VIPs from
+//! the configuration; commands cannot choose them.
+//!
+//! The agent does not trust its client. A command to open the guard carries a deadline on the
+//! system's monotonic clock, at most one lease ahead. The agent releases the VIPs by itself when
+//! the deadline passes, the guard is lost or the client disconnects.
 
 mod pace;
 mod remote;
@@ -21,32 +24,32 @@ use pace::Pace;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// A guard may have been set so late, measured around the setting: the kernel's own lateness comes on top.
+/// Maximum time that opening the guard may take. The kernel's own closing delay comes on top.
 const LATE: Duration = Duration::from_millis(3);
-/// How often it is tried again at once.
+/// Maximum number of attempts to open the guard within `LATE`.
 const TRIES: u32 = 3;
-/// A guard that could not be built is tried again after this.
+/// Delay before retrying a failed guard installation.
 const RETRY: Duration = Duration::from_secs(1);
-/// Connections that run on are given so much time at once, at most.
+/// Maximum drain time granted by one command.
 const DRAINING: Duration = Duration::from_secs(2);
-/// The kernel counts in whole milliseconds.
+/// Minimum guard timeout, since the kernel counts in milliseconds.
 const LEAST: Duration = Duration::from_millis(1);
 
-/// What it knows of what it did.
+/// State of the VIP agent, which executes commands on a `Kernel`.
 #[derive(Debug)]
 pub struct Keeper<K> {
     kernel: K,
-    /// The longest that it opens the guard for.
+    /// Maximum time for which the guard is opened.
     lease: Duration,
-    /// Until when the guard is open.
+    /// Deadline of the open guard.
     until: Option<Moment>,
-    /// Until when connections run on that began before the address was let go of.
+    /// Deadline for established connections that drain after the VIPs were released.
     drains: Option<Moment>,
-    /// The guard is in place.
+    /// Whether the guard is installed.
     built: bool,
-    /// The guard did not take the last order, or the keeper let go by itself.
+    /// Whether the last guard command failed or the agent released the VIPs by itself.
     failed: bool,
-    /// When building is tried again, if it failed.
+    /// Time of the next attempt to install the guard, after a failure.
     retry: Option<Moment>,
     pace: Pace,
     pending: VecDeque<usize>,
@@ -54,7 +57,7 @@ pub struct Keeper<K> {
 }
 
 impl<K: Kernel> Keeper<K> {
-    /// A keeper that has done nothing yet.
+    /// Creates an agent that has not yet changed the kernel's state.
     pub fn new(kernel: K, lease: Duration) -> Self {
         let report = Report { carrier: kernel.carrier(), able: true, ..Report::default() };
         Self {
@@ -71,12 +74,12 @@ impl<K: Kernel> Keeper<K> {
         }
     }
 
-    /// The kernel that this keeper works on.
+    /// Returns the kernel interface.
     pub fn kernel(&mut self) -> &mut K {
         &mut self.kernel
     }
 
-    /// Does what it is told.
+    /// Executes one command.
     pub fn obey(&mut self, order: Order) {
         self.report.done += 1;
         match order {
@@ -92,11 +95,11 @@ impl<K: Kernel> Keeper<K> {
                 }
             }
             Order::Announce if self.is_open() => {
-                // What waits from before is in it.
+                // The new set of frames includes any that were still pending.
                 self.pending = (0..self.kernel.frames()).collect();
                 self.send();
             }
-            // The guard's failure has been reported, and ends the tenure.
+            // Ignored while the guard is closed; the reported guard failure ends the lease term.
             Order::Address | Order::Announce => {}
             Order::Remove => {
                 self.pending.clear();
@@ -110,7 +113,7 @@ impl<K: Kernel> Keeper<K> {
         }
     }
 
-    /// Takes in what the kernel told.
+    /// Handles kernel events: a lost guard or address, link changes and address conflicts.
     pub fn hear(&mut self, told: Told) {
         let held = self.until.is_some();
         if told.guard_lost {
@@ -128,7 +131,7 @@ impl<K: Kernel> Keeper<K> {
         self.report.claims += u64::from(if held { told.claims } else { 0 });
     }
 
-    /// Does what is due by now.
+    /// Handles expired deadlines, retries the guard installation and sends pending announcements.
     pub fn tick(&mut self) {
         let now = self.kernel.now();
         if self.until.is_some_and(|until| now >= until) {
@@ -145,13 +148,14 @@ impl<K: Kernel> Keeper<K> {
         self.send();
     }
 
-    /// When something is due next.
+    /// Returns the time at which `tick` must be called next.
     pub fn due(&self) -> Option<Moment> {
         let frames = (!self.pending.is_empty()).then(|| self.pace.next());
         [self.until, self.drains, self.retry, frames].into_iter().flatten().min()
     }
 
-    /// Nobody orders any more: nothing is left behind.
+    /// Removes the relay, the VIPs and the guard at shutdown. The guard stays, closed, if a VIP
+    /// cannot be removed.
     pub fn end(&mut self) {
         self.close();
         self.pending.clear();
@@ -161,7 +165,7 @@ impl<K: Kernel> Keeper<K> {
         }
     }
 
-    /// What whoever orders must know.
+    /// Returns the status to send to the client.
     pub fn report(&self) -> Report {
         Report { guarded: self.built && !self.failed, ..self.report }
     }
@@ -195,7 +199,8 @@ impl<K: Kernel> Keeper<K> {
             if time > self.lease || self.kernel.open(time).is_err() {
                 break;
             }
-            // A process that was paused in between has opened the guard for longer than it should be.
+            // If the process was paused during the call, the guard is open for too long and must be
+            // set again.
             if self.kernel.now() <= now + LATE {
                 (self.until, self.drains) = (Some(until), None);
                 return;
@@ -210,7 +215,8 @@ impl<K: Kernel> Keeper<K> {
         self.kernel.close();
     }
 
-    /// Lets go of the addresses but for connections to them. A guard that was lost has ended those.
+    /// Releases the VIPs but lets established connections continue. Does nothing if the guard was
+    /// lost, which has already cut them off.
     fn drain(&mut self, until: Moment) {
         if !self.built || self.failed {
             return;
@@ -224,7 +230,7 @@ impl<K: Kernel> Keeper<K> {
         }
     }
 
-    /// Ends a tenure that nobody has ended.
+    /// Releases the VIPs without a command from the client and marks the guard as failed.
     fn let_go(&mut self) {
         self.close();
         self.pending.clear();
@@ -242,7 +248,7 @@ impl<K: Kernel> Keeper<K> {
     }
 }
 
-/// A failure there costs connections that ran on before, as any other move does.
+/// Logs a relay failure. It only breaks existing connections, as an unplanned failover would.
 fn said(what: &str, done: std::io::Result<()>) {
     if let Err(error) = done {
         tracing::debug!("cluster: connections are not {what}: {error}");

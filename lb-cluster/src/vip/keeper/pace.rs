@@ -1,22 +1,22 @@
-//! At most fifty frames a second, whatever is announced how often.
+//! Limits VIP announcements to fifty frames per second.
 
 use crate::vip::Moment;
 use std::time::Duration;
 
-/// So many may go at once.
+/// Number of frames that may be sent back to back.
 const BURST: u32 = 10;
-/// Then one each so often: with the burst, fifty in any second.
+/// Interval between frames after a burst. Together with the burst, this allows fifty in any second.
 const EACH: Duration = Duration::from_millis(25);
 
-/// What may be sent now.
+/// Token bucket for announcement frames.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace {
-    /// When all of the burst may go again.
+    /// Time at which the bucket is full again.
     full: Moment,
 }
 
 impl Pace {
-    /// True: one may go, and counts as gone.
+    /// Consumes a token if one is available and returns whether a frame may be sent.
     pub(super) fn take(&mut self, now: Moment) -> bool {
         let may = now >= self.next();
         if may {
@@ -25,7 +25,7 @@ impl Pace {
         may
     }
 
-    /// When the next one may go.
+    /// Returns the earliest time at which the next frame may be sent.
     pub(super) fn next(&self) -> Moment {
         self.full.saturating_sub(EACH * (BURST - 1))
     }

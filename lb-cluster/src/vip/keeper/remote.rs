@@ -1,4 +1,5 @@
-//! The side that decides: orders go out and are not waited for, reports come in when they come.
+//! Client of the VIP agent. Commands are sent without waiting, and status reports arrive
+//! asynchronously.
 
 use super::wire::{PACKET, TOGETHER, encode};
 use super::{Order, Report, Service};
@@ -11,29 +12,29 @@ use nix::sys::socket::{MsgFlags, Shutdown, recv, send, shutdown};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// A guard that is being built is taken for built so long.
+/// Time for which a guard whose installation is unconfirmed counts as installed.
 const PATIENCE: Duration = Duration::from_millis(100);
-/// A keeper that is well answers an order within so long.
+/// Time within which a healthy agent acknowledges a command.
 const SILENCE: Duration = Duration::from_millis(100);
 
-/// Orders to a keeper. Dropping it ends the keeper, and waits for that where it is of this process.
+/// Client of a VIP agent. Dropping it stops the agent and joins its thread if it owns it.
 #[derive(Debug)]
 pub struct Remote {
     orders: OwnedFd,
     sent: u64,
     heard: Report,
-    /// The last order to build: its number, and when it was given.
+    /// Sequence number and send time of the last command to install the guard.
     building: (u64, Option<Instant>),
-    /// What of [`Report::stirred`] has been told.
+    /// Value of [`Report::stirred`] at the last poll.
     stirred: u64,
-    /// Until when the guard may be open, whatever becomes of the keeper.
+    /// Latest time until which the guard may be open, even if the agent has died.
     open: Option<Instant>,
-    /// The oldest order that has had no answer, by its number, and when it was given.
+    /// Sequence number and send time of the oldest unacknowledged command.
     waiting: Option<(u64, Instant)>,
-    /// The keeper takes no orders.
+    /// Whether the channel to the agent has failed.
     lost: bool,
     service: Option<Service>,
-    /// Where the addresses are put, as far as connections to them can outlive a move.
+    /// VIPs and their interfaces, if their connections can survive a handover.
     placed: Vec<Placed>,
 }
 
@@ -54,13 +55,13 @@ impl Remote {
         }
     }
 
-    /// Takes over a keeper that is a thread of this process.
+    /// Takes ownership of an agent thread in this process, to join it on drop.
     pub fn with(mut self, service: Service) -> Self {
         self.service = Some(service);
         self
     }
 
-    /// Connections to these addresses may go on here when the addresses are another node's.
+    /// Lets connections to these VIPs continue on this node after a handover.
     pub fn at(mut self, placed: Vec<Placed>) -> Self {
         self.placed = placed;
         self
@@ -98,14 +99,15 @@ impl Remote {
         }
     }
 
-    /// All that was ordered has been done; or the last lease that the keeper was given is over, by which the kernel has closed
-    /// the guard, even where the keeper is dead or does not run.
+    /// Returns whether the agent has executed all commands or its last lease has expired. In the
+    /// latter case the kernel has closed the guard, even if the agent is dead or stalled.
     fn is_settled(&self) -> bool {
         let done = !self.lost && self.heard.done == self.sent;
         done || self.open.is_none_or(|until| now() >= until + LATENESS)
     }
 
-    /// The keeper has left an order without an answer for too long: it does not run.
+    /// Returns whether the agent appears stalled, having left a command unacknowledged for
+    /// `SILENCE`.
     fn is_silent(&self) -> bool {
         self.waiting.is_some_and(|(_, begun)| since(begun) >= SILENCE)
     }
@@ -223,7 +225,7 @@ mod tests {
         let say = |report: Report| {
             send(keeper.as_raw_fd(), &encode(&report), MsgFlags::empty()).unwrap();
         };
-        // What it says of an earlier order is old.
+        // A report that predates the rebuild command does not affect the guard status.
         say(Report { done: 1, carrier: true, able: true, ..Report::default() });
         assert!(remote.sense().guarded && remote.sense().fit);
         say(Report { done: 2, ..Report::default() });
@@ -236,7 +238,7 @@ mod tests {
         assert!(!remote.sense().guarded);
     }
 
-    /// The kernel keeps the guard open for a dead keeper until the lease is over.
+    /// After the agent dies, the kernel keeps the guard open until the lease expires.
     #[test]
     fn what_a_dead_keeper_has_opened_is_closed_when_its_lease_is_over() {
         let (mut remote, keeper) = pair().unwrap();

@@ -1,4 +1,4 @@
-//! The keeper at work: a thread that waits for orders, for what the kernel tells, and for what is due.
+//! Event loop of the VIP agent's thread: waits for commands, kernel events and deadlines.
 
 use super::wire::{ORDER, encode};
 use super::{Keeper, Order, Remote, Report};
@@ -13,25 +13,26 @@ use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-/// The way between who decides and who does it: an end for each, in one process or in two.
+/// Creates the channel between the cluster thread and the VIP agent. Its two ends may be used in
+/// different processes.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the socket pair cannot be created.
 pub fn pair() -> io::Result<(Remote, OwnedFd)> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
     Ok((Remote::new(ours), theirs))
 }
 
-/// A keeper's thread. It ends when the other side of its way is closed, and then leaves nothing behind.
+/// Handle to the VIP agent's thread, which cleans up and exits when the client disconnects.
 #[derive(Debug)]
 pub struct Service(JoinHandle<()>);
 
 impl Service {
-    /// Starts one that opens the guard for a lease at most.
+    /// Spawns an agent that never opens the guard for longer than `lease`.
     ///
     /// # Errors
-    /// There can be no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(orders: OwnedFd, linux: Linux, lease: Duration) -> io::Result<Self> {
         let work = move || {
             urgency::claim();
@@ -44,13 +45,13 @@ impl Service {
         Ok(Self(thread::Builder::new().name("lb-address".into()).spawn(work)?))
     }
 
-    /// Waits for its end.
+    /// Waits for the agent's thread to exit.
     pub fn wait(self) {
         let _ = self.0.join();
     }
 }
 
-/// Serves until the other side is gone.
+/// Runs the agent's event loop until the client disconnects.
 fn serve(orders: &OwnedFd, keeper: &mut Keeper<Linux>) -> io::Result<()> {
     let mut last = Report::default();
     loop {
@@ -61,9 +62,9 @@ fn serve(orders: &OwnedFd, keeper: &mut Keeper<Linux>) -> io::Result<()> {
     }
 }
 
-/// Does what there is to do now.
+/// Runs one iteration of the agent: kernel events, deadlines, then queued commands.
 pub(crate) fn turn<K: Kernel>(orders: &OwnedFd, keeper: &mut Keeper<K>, told: Told) -> io::Result<()> {
-    // What the kernel tells may forbid what is ordered.
+    // Handle kernel events first, since they can invalidate queued commands.
     keeper.hear(told);
     keeper.tick();
     while let Some(order) = next(orders)? {
@@ -72,13 +73,14 @@ pub(crate) fn turn<K: Kernel>(orders: &OwnedFd, keeper: &mut Keeper<K>, told: To
     Ok(())
 }
 
-/// Says how it is, if that has changed.
+/// Sends the agent's status to the client if it differs from `last`.
 pub(crate) fn report<K: Kernel>(orders: &OwnedFd, keeper: &Keeper<K>, last: &mut Report) -> io::Result<()> {
     let report = keeper.report();
     if report != *last {
         match send(orders.as_raw_fd(), &encode(&report), MsgFlags::MSG_NOSIGNAL) {
             Ok(_) => *last = report,
-            // A report is told later: whoever reads so slowly has its lease ended by time.
+            // Retry on the next iteration. A client that reads this slowly loses its lease by
+            // timeout.
             Err(Errno::EAGAIN) => {}
             Err(error) => return Err(error.into()),
         }
@@ -99,12 +101,12 @@ fn wait(orders: &OwnedFd, keeper: &mut Keeper<Linux>) -> io::Result<()> {
     }
 }
 
-/// In whole milliseconds, and not before.
+/// Converts a duration to a poll timeout, rounding up to whole milliseconds.
 fn timeout(time: Moment) -> PollTimeout {
     PollTimeout::try_from(time.as_millis().saturating_add(1)).unwrap_or(PollTimeout::MAX)
 }
 
-/// The next order. None: there is none now.
+/// Receives the next command, or returns `None` if none is queued.
 fn next(orders: &OwnedFd) -> io::Result<Option<Order>> {
     let mut packet = [0; ORDER];
     match recv(orders.as_raw_fd(), &mut packet, MsgFlags::empty()) {

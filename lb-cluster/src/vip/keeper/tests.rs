@@ -12,13 +12,13 @@ const fn ms(ms: u64) -> Moment {
 
 const LEASE: Duration = ms(225);
 
-/// What was done to it, and how it is.
+/// Fake kernel that records operations and can simulate faults.
 #[derive(Debug, Default)]
 struct Fake {
     now: Moment,
     done: Vec<String>,
     broken: bool,
-    /// How long opening takes, each time.
+    /// Duration of successive `open` calls, taken from the end.
     slow: Vec<Duration>,
     stuck: bool,
     dark: bool,
@@ -99,12 +99,12 @@ fn keeper() -> Keeper<Fake> {
     Keeper::new(Fake { now: ms(1000), ..Fake::default() }, LEASE)
 }
 
-/// What was done since this was asked last.
+/// Returns the kernel operations recorded since the last call.
 fn done(keeper: &mut Keeper<Fake>) -> Vec<String> {
     std::mem::take(&mut keeper.kernel().done)
 }
 
-/// One that holds until 1200 ms.
+/// Returns an agent that holds the VIPs until t = 1200 ms.
 fn holding() -> Keeper<Fake> {
     let mut keeper = keeper();
     for order in [Order::Rebuild, Order::Guard(ms(1200)), Order::Address, Order::Announce] {
@@ -131,7 +131,7 @@ fn connections_run_on_for_as_long_as_somebody_says_so() {
     keeper.obey(Order::Drain(ms(2000)));
     assert_eq!(done(&mut keeper), ["drain 1000", "add"]);
     assert_eq!((keeper.due(), keeper.report().guarded), (Some(ms(2000)), true));
-    // The announcement of the addresses is lost.
+    // Announcements are ignored while draining.
     keeper.obey(Order::Announce);
     keeper.kernel().now = ms(1900);
     keeper.obey(Order::Drain(ms(9999)));
@@ -172,7 +172,7 @@ fn it_lets_go_when_the_time_is_over_and_nobody_says_anything() {
     keeper.tick();
     assert_eq!(done(&mut keeper), ["close", "remove"]);
     assert!(!keeper.report().guarded);
-    // Only a guard that was built anew is opened again.
+    // The guard must be rebuilt before it can be opened again.
     keeper.obey(Order::Guard(ms(1300)));
     assert_eq!(done(&mut keeper), [""; 0]);
     keeper.obey(Order::Rebuild);

@@ -1,65 +1,66 @@
-//! What passes between who decides and who does it: one packet each, on one machine, between the same build.
+//! Messages between the VIP agent and its client, one per packet. Both ends run the same build on
+//! one machine, so the format is not versioned.
 
 use crate::vip::Moment;
 use crate::vip::kernel::{Connection, Place};
 use serde::{Deserialize, Serialize};
 
-/// The longest report.
+/// Maximum encoded size of a report, in bytes.
 pub(super) const PACKET: usize = 64;
-/// The longest order.
+/// Maximum encoded size of a command, in bytes.
 pub(super) const ORDER: usize = 24 << 10;
-/// Connections in one order.
+/// Maximum number of connections per command.
 pub(super) const TOGETHER: usize = 500;
 
-/// What is to be done. No order says to which addresses.
+/// Command to the VIP agent. Commands cannot choose which VIPs the agent manages.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Puts the guard in place, closed.
+    /// Installs the guard in the closed state.
     Rebuild,
-    /// Opens it until then, on the system's monotonic clock.
+    /// Opens the guard until the given time on the system's monotonic clock.
     Guard(Moment),
-    /// Closes it.
+    /// Closes the guard.
     Close,
-    /// Puts the addresses on their interfaces, or prolongs them, if the guard is open.
+    /// Adds the VIPs to their interfaces or refreshes them, if the guard is open.
     Address,
-    /// Takes them off.
+    /// Removes the VIPs from their interfaces.
     Remove,
-    /// Announces them, if the guard is open.
+    /// Announces the VIPs, if the guard is open.
     Announce,
-    /// Closes the guard but for packets of connections, until then.
+    /// Closes the guard except for TCP connections, which may drain until the given time.
     Drain(Moment),
-    /// The addresses come from there, and packets of connections that are not this node's go there.
+    /// Starts relaying packets of non-local connections to the previous holder at these locations.
     Relay(Vec<Place>),
-    /// Names such connections.
+    /// Registers connections that remain on the previous holder.
     Name(Vec<Connection>),
-    /// All connections have been named.
+    /// Marks the list of relayed connections as complete.
     Settle,
-    /// Nothing runs on any more where the addresses were; no places: nowhere.
+    /// Stops relaying to the node at these locations, or to all nodes if the list is empty.
     RelayNoMore(Vec<Place>),
 }
 
-/// What became of it.
+/// Status report from the VIP agent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
-    /// So many orders have been carried out.
+    /// Number of commands executed so far.
     pub done: u64,
-    /// The guard is in place, and took the last order.
+    /// Whether the guard is installed and accepted the last command.
     pub guarded: bool,
-    /// The guard can be built.
+    /// Whether the guard can be installed.
     pub able: bool,
-    /// All interfaces have carrier.
+    /// Whether all interfaces have carrier.
     pub carrier: bool,
-    /// How often something happened for which the addresses are announced anew.
+    /// Number of events that required announcing the VIPs again.
     pub stirred: u64,
-    /// Frames in which another claimed an address that was held.
+    /// Number of frames in which another host claimed a VIP held by this node.
     pub claims: u64,
-    /// Orders to open that came too late, so that the guard was closed.
+    /// Number of commands to open the guard that came too late, so that it was closed instead.
     pub fenced: u64,
 }
 
-/// A packet's bytes.
+/// Serialises a command or report into a packet.
 pub(super) fn encode(value: &impl Serialize) -> Vec<u8> {
-    // Numbers and switches: there is nothing that could fail.
+    // Cannot fail: the messages contain only plain data.
     postcard::to_allocvec(value).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! Addresses on interfaces, and the interfaces themselves: rtnetlink.
+//! Management of interface addresses and links through rtnetlink.
 
 use super::frames::Mac;
 use super::netlink::{Message, Socket};
@@ -13,53 +13,53 @@ use nix::errno::Errno;
 use std::io;
 use std::net::IpAddr;
 
-/// Groups of events: links, IPv4 and IPv6 addresses.
+/// Netlink group mask for link, IPv4 address and IPv6 address events.
 pub(super) const GROUPS: u32 = 0x1 | 0x10 | 0x100;
 
-/// For so many seconds the kernel keeps an address that is prolonged no more.
+/// Lifetime of a VIP in seconds, after which the kernel removes it unless it is refreshed.
 const LIFETIME: u32 = 1;
 
-/// The prefix of an IPv4 address that is in no network.
+/// Prefix length of an IPv4 address without a subnet.
 const ALONE: u8 = 32;
 
-/// An address, and where it is put.
+/// VIP with its prefix length and interface.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Placed {
-    /// The address.
+    /// The virtual IP address.
     pub ip: IpAddr,
-    /// The length of its network's prefix.
+    /// Prefix length of the VIP's subnet.
     pub prefix: u8,
-    /// The interface's name.
+    /// Name of the interface that carries the VIP.
     pub interface: String,
 }
 
-/// An interface as it is now.
+/// Current state of a network interface.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Link {
     pub(super) index: u32,
-    /// None where it is no Ethernet: there are no neighbours to announce to.
+    /// MAC address, or `None` on non-Ethernet links, where no announcements are sent.
     pub(super) mac: Option<Mac>,
-    /// The interface is up, and has carrier.
+    /// Whether the interface is up and has carrier.
     pub(super) carrier: bool,
 }
 
-/// What an event is about.
+/// Parsed rtnetlink event.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Event {
-    /// An interface of that name is now so.
+    /// The named interface was created or changed to this state.
     Link(String, Link),
-    /// An interface is gone.
+    /// The named interface was deleted.
     Gone(String),
-    /// An address was taken from an interface.
+    /// The address was removed from the interface with this index.
     Removed(u32, IpAddr),
 }
 
-/// Puts an address on an interface, or prolongs it.
+/// Adds a VIP to interface `index` or refreshes its lifetime.
 pub(super) fn add(socket: &mut Socket, placed: &Placed, index: u32) -> io::Result<()> {
     let mut message = address(placed, index);
     let mut lifetime = CacheInfo::default();
     lifetime.ifa_valid = LIFETIME;
-    // Deprecated from the start: nothing that this node sends by itself goes out from it.
+    // Mark the address deprecated, so that it is not chosen as the source of outgoing connections.
     lifetime.ifa_preferred = 0;
     message.attributes.push(AddressAttribute::CacheInfo(lifetime));
     message.attributes.push(AddressAttribute::Flags(AddressFlags::Nodad));
@@ -67,8 +67,8 @@ pub(super) fn add(socket: &mut Socket, placed: &Placed, index: u32) -> io::Resul
     socket.ask(&request(RouteNetlinkMessage::NewAddress(message), flags))
 }
 
-/// Sees that other addresses of the network stay when this one goes: without `promote_secondaries` Linux takes those off that
-/// were added later. Where the system does not let it be set, the address stands alone.
+/// Enables `promote_secondaries`, without which removing the VIP would also remove later addresses
+/// of its subnet. Falls back to a /32 prefix if the sysctl cannot be set.
 pub(super) fn spare_others(placed: &mut Placed) {
     if !placed.ip.is_ipv4() || placed.prefix == ALONE {
         return;
@@ -82,23 +82,24 @@ pub(super) fn spare_others(placed: &mut Placed) {
     placed.prefix = ALONE;
 }
 
-/// Sees that this node asks for its neighbours in the name of an address of its own: a question in the name of a virtual one would tell
-/// them that it is here.
+/// Sets `arp_announce` to 2, so that ARP requests use the node's own address. A request sent from a
+/// VIP would advertise that VIP at this node.
 pub(super) fn ask_in_own_name(placed: &Placed) {
     let file = format!("/proc/sys/net/ipv4/conf/{}/arp_announce", placed.interface);
     if placed.ip.is_ipv4() && !std::fs::read(&file).is_ok_and(|value| value.trim_ascii() == b"2") {
-        // The guard stops such questions, so that a neighbour may be found no more once it was silent for long.
+        // On failure, the guard drops ARP requests sent from the VIP, so a long-idle neighbour may
+        // become unreachable.
         let _ = std::fs::write(&file, "2");
     }
 }
 
-/// Where an address is, for other nodes on the same wire.
+/// Returns the VIP together with its interface's MAC address.
 pub(super) fn place(socket: &mut Socket, placed: &Placed) -> Option<Place> {
     let mac = link(socket, &placed.interface).ok()?.mac?;
     Some(Place { ip: placed.ip, mac })
 }
 
-/// Takes it off. That it is not there is no error.
+/// Removes a VIP from interface `index`. Succeeds if it is already absent.
 pub(super) fn remove(socket: &mut Socket, placed: &Placed, index: u32) -> io::Result<()> {
     let request = request(RouteNetlinkMessage::DelAddress(address(placed, index)), NLM_F_ACK);
     let absent = [Errno::EADDRNOTAVAIL, Errno::ENODEV].map(|error| Some(error as i32));
@@ -108,7 +109,7 @@ pub(super) fn remove(socket: &mut Socket, placed: &Placed, index: u32) -> io::Re
     }
 }
 
-/// Looks an interface up.
+/// Queries the state of the interface called `name`.
 pub(super) fn link(socket: &mut Socket, name: &str) -> io::Result<Link> {
     let mut message = LinkMessage::default();
     message.attributes.push(LinkAttribute::IfName(name.to_owned()));
@@ -121,7 +122,7 @@ pub(super) fn link(socket: &mut Socket, name: &str) -> io::Result<Link> {
     found.ok_or_else(|| Errno::ENODEV.into())
 }
 
-/// What an event says, if anything of interest.
+/// Parses an rtnetlink message, returning `None` if it is irrelevant.
 pub(super) fn event(message: &Message<'_>) -> Option<Event> {
     let parsed = NetlinkMessage::<RouteNetlinkMessage>::deserialize(message.whole).ok()?;
     let NetlinkPayload::InnerMessage(inner) = parsed.payload else { return None };
@@ -157,7 +158,7 @@ fn of(link: &LinkMessage) -> Link {
         LinkAttribute::Address(bytes) => Mac::try_from(bytes.as_slice()).ok(),
         _ => None,
     });
-    // The loopback interface has one of nought.
+    // The loopback interface has an all-zero MAC address.
     let mac = mac.filter(|mac| *mac != Mac::default());
     let carrier = link.header.flags.contains(LinkFlags::Up | LinkFlags::LowerUp);
     Link { index: link.header.index, mac, carrier }

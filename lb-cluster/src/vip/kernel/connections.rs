@@ -1,4 +1,4 @@
-//! The TCP connections that lead to some addresses of this machine, as the kernel lists them (sock_diag(7)). Needs no privileges.
+//! Lists local TCP connections through `sock_diag(7)`. Needs no privileges.
 
 use super::netlink::{Bytes, Socket};
 use super::relay::Connection;
@@ -6,19 +6,20 @@ use nix::sys::socket::SockProtocol;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// The message that asks for sockets of a family, and that of an answer.
+/// `SOCK_DIAG_BY_FAMILY`, the type of both the request and its responses.
 const BY_FAMILY: u16 = 20;
-/// A request for all there are.
+/// `NLM_F_REQUEST | NLM_F_DUMP`.
 const DUMP: u16 = 1 | 0x300;
 const TCP: u8 = 6;
 const FAMILIES: [u8; 2] = [2, 10];
-/// States in which packets are exchanged: all but those of sockets that listen, are closed, or wait for stragglers.
+/// Mask of the TCP states that exchange packets: all except `LISTEN`, `CLOSE`, `TIME_WAIT` and
+/// `SYN_SENT`.
 const STATES: u32 = 1 << 1 | 1 << 3 | 1 << 4 | 1 << 5 | 1 << 8 | 1 << 9 | 1 << 11 | 1 << 12;
 
-/// Connections to these addresses, at most so many.
+/// Lists up to `most` active TCP connections to the local addresses `to`.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the netlink request fails.
 pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
     let mut socket = Socket::open(SockProtocol::NetlinkSockDiag, 0)?;
     let mut found = Vec::new();
@@ -27,7 +28,7 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
         request.message(BY_FAMILY, DUMP, |body| {
             body.0.extend_from_slice(&[family, TCP, 0, 0]);
             body.0.extend_from_slice(&STATES.to_ne_bytes());
-            // Any ends, interface and cookie.
+            // An all-zero socket ID matches any address, port, interface and cookie.
             body.0.extend_from_slice(&[0; 48]);
         });
         socket.dump(&request.0, |message| {
@@ -42,7 +43,7 @@ pub fn connections(to: &[IpAddr], most: usize) -> io::Result<Vec<Connection>> {
     Ok(found)
 }
 
-/// The fields of an answer: family, state, timer and retransmissions, then both ends.
+/// Parses an `inet_diag_msg`: family, state, timer and retransmissions, followed by both endpoints.
 fn read(body: &[u8]) -> Option<Connection> {
     let port = |at: usize| Some(u16::from_be_bytes(body.get(at..at + 2)?.try_into().ok()?));
     let ip = |at: usize| -> Option<IpAddr> {

@@ -1,5 +1,5 @@
-//! What tells neighbours where an address is: gratuitous ARP (RFC 5227, section 3) and unsolicited neighbour
-//! advertisements (RFC 4861, section 7.2.6). And what tells that another has it. Pure.
+//! Builds gratuitous ARP frames (RFC 5227, section 3) and unsolicited neighbour advertisements (RFC
+//! 4861, section 7.2.6), and parses them to detect address conflicts. No I/O.
 
 use socket2::SockFilter;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -7,16 +7,17 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 /// An Ethernet address.
 pub(super) type Mac = [u8; 6];
 
-/// EtherTypes.
+/// EtherTypes of ARP and (below) IPv6.
 pub(super) const ARP: u16 = 0x0806;
 pub(super) const IPV6: u16 = 0x86dd;
 
 const EVERYBODY: Mac = [0xff; 6];
-/// All nodes of the link (RFC 2464, section 7).
+/// MAC address of the IPv6 all-nodes multicast group (RFC 2464, section 7).
 const ALL_NODES: Mac = [0x33, 0x33, 0, 0, 0, 1];
 const ICMPV6: u8 = 58;
 
-/// The frames that announce an address, with their EtherTypes. ARP in both forms: some take only one of them.
+/// Builds the frames that announce `ip`, with their EtherTypes. IPv4 gets both an ARP request and a
+/// reply, because some devices accept only one.
 pub(super) fn announcements(mac: Mac, ip: IpAddr) -> Vec<(u16, Vec<u8>)> {
     match ip {
         IpAddr::V4(ip) => vec![(ARP, arp(1, mac, ip)), (ARP, arp(2, mac, ip))],
@@ -33,7 +34,8 @@ fn arp(operation: u8, mac: Mac, ip: Ipv4Addr) -> Vec<u8> {
 
 fn advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
     let all_nodes = Ipv6Addr::new(0xff02, 0, 0, 0, 0, 0, 0, 1).octets();
-    // Advertisement, override; then the target, and its link-layer address.
+    // Neighbour advertisement with the override flag, the target address and its link-layer address
+    // option.
     let parts: [&[u8]; 4] = [&[ADVERTISEMENT, 0, 0, 0, 0x20, 0, 0, 0], &ip.octets(), &TARGET_ADDRESS, &mac];
     let mut message = parts.concat();
     let length = [0, 0, 0, 32];
@@ -48,19 +50,20 @@ fn advertisement(mac: Mac, ip: Ipv6Addr) -> Vec<u8> {
     parts.concat()
 }
 
-/// The Internet's (RFC 1071), of an even number of bytes.
+/// Computes the Internet checksum (RFC 1071) of an even number of bytes.
 fn checksum(bytes: &[u8]) -> u16 {
     let words = bytes.as_chunks::<2>().0.iter().map(|word| u32::from(u16::from_be_bytes(*word)));
     let carried = |sum: u32| (sum & 0xffff) + (sum >> 16);
     !u16::try_from(carried(carried(words.sum()))).unwrap_or_default()
 }
 
-/// The message with which a neighbour says where an address is.
+/// ICMPv6 type of a neighbour advertisement.
 const ADVERTISEMENT: u8 = 136;
-/// The option of an advertisement that says which Ethernet address the target has.
+/// Type and length of the target link-layer address option.
 const TARGET_ADDRESS: [u8; 2] = [2, 1];
 
-/// Lets neighbour advertisements through and nothing else, before the socket wakes anybody (classic BPF).
+/// Returns a classic BPF filter that accepts only neighbour advertisements, so that other IPv6
+/// traffic causes no wake-ups.
 pub(super) fn advertisements_only() -> [SockFilter; 8] {
     const HALF: u16 = 0x28;
     const BYTE: u16 = 0x30;
@@ -78,13 +81,14 @@ pub(super) fn advertisements_only() -> [SockFilter; 8] {
     ]
 }
 
-/// The claim that a frame makes: an address, and the Ethernet address that it is said to be at.
+/// Returns the MAC and IP address that an ARP frame or neighbour advertisement associates.
 pub(super) fn claim(frame: &[u8]) -> Option<(Mac, IpAddr)> {
     let arp = || arp_claim(frame).map(|(mac, ip)| (mac, ip.into()));
     arp().or_else(|| advertised(frame).map(|(mac, ip)| (mac, ip.into())))
 }
 
-/// Without the option, whoever sent the frame has the address.
+/// Parses a neighbour advertisement. Without a link-layer address option, the frame's source MAC
+/// address is used.
 fn advertised(frame: &[u8]) -> Option<(Mac, Ipv6Addr)> {
     let is_advertisement = frame.get(12..14)? == IPV6.to_be_bytes()
         && frame.get(20) == Some(&ICMPV6)
@@ -134,7 +138,7 @@ mod tests {
         assert_eq!(message[8..24], ip.octets());
         assert_eq!(claim(&frame), Some((MAC, ip.into())));
         assert_eq!(claim(&frame[..70]), None);
-        // An answer may come without the option.
+        // A solicited advertisement may omit the link-layer address option.
         assert_eq!(claim(&frame[..78]), Some((MAC, ip.into())));
         let solicitation = [&frame[..54], &[135][..], &frame[55..]].concat();
         assert_eq!(claim(&solicitation), None);

@@ -1,6 +1,9 @@
-//! The guard: one nftables table that drops what comes from and goes to the addresses unless an element lives that says
-//! otherwise. It stands at the interfaces' very edge (hooks `ingress` and `egress` of family `netdev`): frames of packet
-//! sockets pass by all other hooks. Its elements have a time-out, which the kernel keeps whatever becomes of processes.
+//! The guard: an nftables table that drops packets to and from the VIPs unless a lease element
+//! permits them.
+//!
+//! It uses the `ingress` and `egress` hooks of the `netdev` family, because packet socket frames
+//! bypass all other hooks. Lease elements have a timeout, which the kernel enforces even if lb
+//! stalls or dies.
 
 use super::netlink::{Bytes, Message, attributes};
 use super::nftables::{
@@ -11,18 +14,18 @@ use super::nftables::{
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// Before whatever else hangs there.
+/// Hook priority of the guard, ahead of other chains on the interface.
 pub(super) const FIRST: u32 = -500_i32 as u32;
 
-/// Where a rule looks: what it is about, and where an address is in it.
+/// Packet match of one guard rule: the protocol and the position of the address to check.
 struct Look {
-    /// Of the packet: its EtherType.
+    /// EtherType to match.
     protocol: u16,
-    /// The ICMPv6 message, where it is one.
+    /// ICMPv6 type to match, if any.
     icmp: Option<u8>,
     base: u32,
     offset: u32,
-    /// Connections that run on are spared while the address is another's by now.
+    /// Whether TCP packets are exempt while connections to a released VIP drain.
     spares: bool,
 }
 
@@ -31,25 +34,26 @@ const ICMPV6: u8 = 58;
 const SOLICITATION: u8 = 135;
 const ADVERTISEMENT: u8 = 136;
 
-/// Packets to or from an address.
+/// Matches IP packets by the source or destination address at `offset`.
 const fn packets(protocol: u16, offset: u32) -> Look {
     Look { protocol, icmp: None, base: NETWORK_HEADER, offset, spares: true }
 }
 
-/// Questions and claims of neighbours about addresses, by ARP.
+/// Matches ARP packets by the sender or target address at `offset`.
 const fn arp(offset: u32) -> Look {
     Look { protocol: ARP, icmp: None, base: NETWORK_HEADER, offset, spares: false }
 }
 
-/// What is looked at in a message of ICMPv6.
+/// Matches ICMPv6 messages of type `message` by the address at `base` and `offset`.
 const fn icmp(message: u8, base: u32, offset: u32) -> Look {
     Look { protocol: IPV6, icmp: Some(message), base, offset, spares: false }
 }
 
-/// What must not come in: packets to an address, and questions for who has it.
+/// Ingress matches: packets to a VIP, and ARP requests or neighbour solicitations for one.
 const INWARD: [Look; 4] =
     [packets(IPV4, 16), arp(24), packets(IPV6, 24), icmp(SOLICITATION, TRANSPORT_HEADER, 8)];
-/// What must not go out: packets from an address, and claims to have it. A question from it is a claim as well.
+/// Egress matches: packets from a VIP and advertisements of one. A solicitation sent from a VIP
+/// also advertises it.
 const OUTWARD: [Look; 5] = [
     packets(IPV4, 12),
     arp(14),
@@ -58,7 +62,7 @@ const OUTWARD: [Look; 5] = [
     icmp(SOLICITATION, NETWORK_HEADER, 8),
 ];
 
-/// The guard of some addresses on some interfaces.
+/// Builder of the nftables batches that guard a set of VIPs on their interfaces.
 #[derive(Clone, Debug)]
 pub(super) struct Guard {
     table: String,
@@ -71,7 +75,7 @@ impl Guard {
         Self { table: format!("lb_{cluster}"), interfaces, addresses }
     }
 
-    /// A batch that finds out whether the kernel would take it, and changes nothing.
+    /// Returns a batch that tests whether the kernel supports the guard, leaving no state behind.
     pub(super) fn probe(&self) -> Vec<u8> {
         let trial = Self { table: format!("{}_trial", self.table), ..self.clone() };
         batch(|batch| {
@@ -80,18 +84,18 @@ impl Guard {
         })
     }
 
-    /// A batch that puts it in place, closed, whatever was there before.
+    /// Returns a batch that installs the guard in the closed state, replacing any existing table.
     pub(super) fn build(&self) -> Vec<u8> {
         batch(|batch| {
             self.table().say(batch, is::NEW_TABLE, CREATE);
             self.table().say(batch, is::DELETE_TABLE, 0);
             self.write(batch);
-            // The last message of all tells of success.
+            // Only the last message requests an acknowledgement, which confirms the whole batch.
             self.table().say(batch, is::NEW_TABLE, CREATE | ACKNOWLEDGE);
         })
     }
 
-    /// A batch that takes it away.
+    /// Returns a batch that deletes the guard's table.
     pub(super) fn demolish(&self) -> Vec<u8> {
         batch(|batch| {
             self.table().say(batch, is::NEW_TABLE, CREATE);
@@ -99,13 +103,13 @@ impl Guard {
         })
     }
 
-    /// A batch that opens it for so long from now on; closes it, for no time.
+    /// Returns a batch that opens the guard for `time` from now, or closes it if `time` is zero.
     pub(super) fn open(&self, time: Duration) -> Vec<u8> {
         self.admit(time, Duration::ZERO)
     }
 
-    /// A batch that closes it but for packets of connections, which pass for so long from now on: the address is asked for and told
-    /// of no more.
+    /// Returns a batch that lets only TCP packets pass, for `time` from now. ARP and neighbour
+    /// discovery for the VIPs are blocked.
     pub(super) fn drain(&self, time: Duration) -> Vec<u8> {
         self.admit(Duration::ZERO, time)
     }
@@ -120,14 +124,16 @@ impl Guard {
         })
     }
 
-    /// Has a set hold the addresses of a kind for so long from now on, or not at all.
+    /// Appends messages that put the VIPs of one family into `set` for `time`, or remove them if
+    /// `time` is zero.
     fn renew(&self, batch: &mut Bytes, kind: Kind, set: &str, time: Duration) {
         let millis = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let table = self.table();
         let elements = |batch: &mut Bytes, message, flags, millis| {
             table.elements(batch, (message, flags), set, self.of(kind), millis);
         };
-        // An element that is there keeps its time when it is only added again.
+        // Re-adding an element does not reset its timeout, so delete it first. The initial add
+        // ensures that the delete succeeds.
         elements(batch, is::NEW_ELEMENT, CREATE, Some(millis.max(1)));
         elements(batch, is::DELETE_ELEMENT, 0, None);
         if millis > 0 {
@@ -135,17 +141,18 @@ impl Guard {
         }
     }
 
-    /// An event says that another than `port` has changed it.
+    /// Returns whether `event` reports a change to the guard's table by a netlink socket other than
+    /// `port`.
     pub(super) fn is_touched(&self, event: &Message<'_>, port: u32) -> bool {
         let (subsystem, kind) = (event.kind >> 8, event.kind & 0xff);
         let family = event.body.first() == Some(&NETDEV);
-        // Elements that time out are nobody's doing.
+        // Element events from port 0 are timeouts, not external changes.
         let own =
             event.port == port || event.port == 0 && matches!(kind, is::NEW_ELEMENT | is::DELETE_ELEMENT);
         if subsystem != SUBSYSTEM || !family || own || kind == is::NEW_GENERATION {
             return false;
         }
-        // Of all kinds the first attribute is the table's name.
+        // In every message type, attribute 1 is the table name.
         let table = attributes(event.body.get(4..).unwrap_or_default()).find(|(kind, _)| *kind == 1);
         table.is_some_and(|(_, name)| name.strip_suffix(&[0]) == Some(self.table.as_bytes()))
     }
@@ -193,17 +200,17 @@ impl Guard {
     }
 }
 
-/// The set of what is guarded.
+/// Returns the name of the set of guarded VIPs.
 fn addresses(kind: Kind) -> String {
     format!("addresses{}", kind.version())
 }
 
-/// The set of what may pass now.
+/// Returns the name of the set of VIPs with a valid lease.
 fn leases(kind: Kind) -> String {
     format!("leases{}", kind.version())
 }
 
-/// The set of addresses to which connections run on, that are no longer this node's.
+/// Returns the name of the set of released VIPs whose connections are draining.
 fn drained(kind: Kind) -> String {
     format!("drained{}", kind.version())
 }
@@ -213,7 +220,7 @@ impl Look {
         if self.protocol == IPV6 { Kind::V6 } else { Kind::V4 }
     }
 
-    /// The rule that drops what is found there.
+    /// Appends the expressions of a rule that drops matching packets of VIPs without a lease.
     fn write(&self, list: &mut Bytes) {
         let kind = self.kind();
         meta(list, PROTOCOL);
@@ -233,7 +240,7 @@ impl Look {
         verdict(list, DROP);
     }
 
-    /// The rule that drops what belongs to no connection, where connections run on.
+    /// Appends the expressions of a rule that drops non-TCP packets of draining VIPs.
     fn write_datagrams(&self, list: &mut Bytes) {
         meta(list, TRANSPORT);
         differs(list, &[TCP]);

@@ -1,5 +1,5 @@
-//! The kernel, as far as addresses are concerned: what the keeper does to it, and what it tells. Needs `CAP_NET_ADMIN` and
-//! `CAP_NET_RAW`.
+//! Kernel interface of the VIP agent: addresses, nftables, announcements and events. Needs
+//! `CAP_NET_ADMIN` and `CAP_NET_RAW`.
 
 mod address;
 mod connections;
@@ -31,14 +31,14 @@ use std::net::IpAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 use std::time::{Duration, Instant};
 
-/// Events of nftables: the seventh group.
+/// Netlink group mask for nftables events (`NFNLGRP_NFTABLES`, group 7).
 const NFTABLES: u32 = 1 << 6;
-/// The longest frame of interest.
+/// Number of bytes read from each ARP or neighbour discovery frame.
 const FRAME: usize = 128;
-/// So many are read at once.
+/// Maximum number of frames read per socket and poll.
 const FRAMES: usize = 64;
 
-/// The system's monotonic clock, which all processes share.
+/// Reads `CLOCK_MONOTONIC`, which is comparable across processes.
 pub fn clock() -> Moment {
     #[cfg(test)]
     if let Some(now) = crate::sim::monotonic() {
@@ -47,30 +47,32 @@ pub fn clock() -> Moment {
     clock_gettime(ClockId::CLOCK_MONOTONIC).map_or(Moment::ZERO, Duration::from)
 }
 
-/// An instant on that clock, or somewhat before: whatever happens while it is computed makes it earlier.
+/// Converts `instant` to `CLOCK_MONOTONIC`. A delay during the conversion can only make the result
+/// earlier.
 pub fn on_clock(instant: Instant) -> Moment {
     let now = clock();
     now + instant.saturating_duration_since(runtime::now())
 }
 
-/// Where addresses are, for other nodes on the same wire: all of them, or nothing. Needs no privileges.
+/// Returns each VIP with its interface's MAC address, or an empty list if any lookup fails. Needs
+/// no privileges.
 pub fn places(placed: &[Placed]) -> Vec<Place> {
     let Ok(mut routes) = Socket::open(SockProtocol::NetlinkRoute, 0) else { return Vec::new() };
     let places: Option<Vec<_>> = placed.iter().map(|placed| address::place(&mut routes, placed)).collect();
     places.unwrap_or_default()
 }
 
-/// What stops this node from answering for an address that it lost.
+/// Mechanism that stops this node from responding on a VIP after its lease has expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GuardKind {
-    /// nftables: to the millisecond.
+    /// nftables rules, accurate to the millisecond.
     Kernel,
-    /// The address's lifetime alone: up to 1.6 s late.
+    /// Only the address's lifetime, which can expire up to 1.6 s late.
     Weak,
 }
 
 impl GuardKind {
-    /// How it is called.
+    /// Returns the name used in the configuration and in status output.
     pub fn name(self) -> &'static str {
         match self {
             Self::Kernel => "kernel",
@@ -78,92 +80,93 @@ impl GuardKind {
         }
     }
 
-    /// How long after the end of a lease its holder may still answer, so that a successor waits.
+    /// Returns how long a holder may keep responding after its lease, which its successor must wait
+    /// out.
     pub fn lateness(self) -> Duration {
         match self {
-            // The lease itself leaves room for it.
+            // The lease length already allows for the nftables delay.
             Self::Kernel => Duration::ZERO,
             Self::Weak => Duration::from_millis(1750),
         }
     }
 }
 
-/// What a keeper does.
+/// Kernel operations that the VIP agent needs.
 pub trait Kernel {
-    /// The clock.
+    /// Returns the current monotonic time.
     fn now(&self) -> Moment;
-    /// Puts the guard in place, closed.
+    /// Installs the guard in the closed state.
     ///
     /// # Errors
-    /// The guard cannot be built.
+    /// Fails if the guard cannot be installed.
     fn build(&mut self) -> io::Result<()>;
-    /// Opens it for so long from now on.
+    /// Opens the guard for `time` from now.
     ///
     /// # Errors
-    /// The guard was not opened.
+    /// Fails if the guard could not be opened.
     fn open(&mut self, time: Duration) -> io::Result<()>;
-    /// Closes it.
+    /// Closes the guard.
     fn close(&mut self);
-    /// Closes it but for packets of connections, which pass for so long from now on.
+    /// Closes the guard except for TCP packets, which pass for `time` from now.
     ///
     /// # Errors
-    /// The guard is as it was.
+    /// On failure, the guard is unchanged.
     fn drain(&mut self, time: Duration) -> io::Result<()>;
-    /// The addresses are to come from there: packets of connections that are not this node's are sent on to there.
+    /// Starts relaying packets of non-local connections to the previous holder at `places`.
     ///
     /// # Errors
-    /// Their packets end here.
+    /// On failure, those packets are delivered locally.
     fn relay(&mut self, places: &[Place]) -> io::Result<()>;
-    /// Names connections whose packets are sent on for longer than the first moments.
+    /// Registers connections to keep relaying after the initial phase of a handover.
     ///
     /// # Errors
-    /// Their packets end here.
+    /// On failure, their packets are delivered locally.
     fn name(&mut self, connections: &[Connection]) -> io::Result<()>;
-    /// Packets of connections that were not named end here from now on.
+    /// Ends the initial phase of a handover, after which only registered connections are relayed.
     fn settle(&mut self);
-    /// Nothing runs on any more where the addresses were; no places: nowhere.
+    /// Stops relaying to the node at `places`, or to all nodes if the list is empty.
     fn relay_no_more(&mut self, places: &[Place]);
-    /// Puts the addresses on their interfaces, or prolongs them.
+    /// Adds the VIPs to their interfaces or refreshes their lifetime.
     ///
     /// # Errors
-    /// An interface is not there.
+    /// Fails if an interface does not exist.
     fn add(&mut self) -> io::Result<()>;
-    /// Takes them off. False: one of them may still be there.
+    /// Removes the VIPs from their interfaces. Returns false if one may remain.
     fn remove(&mut self) -> bool;
-    /// Takes the guard away, for good.
+    /// Uninstalls the guard.
     fn demolish(&mut self);
-    /// How many announcements there are to send.
+    /// Returns the number of frames in one announcement of all VIPs.
     fn frames(&self) -> usize;
-    /// Sends one of them.
+    /// Sends the announcement frame with index `frame`.
     fn announce(&mut self, frame: usize);
-    /// All interfaces have carrier.
+    /// Returns whether all interfaces have carrier.
     fn carrier(&self) -> bool;
 }
 
-/// What the kernel told by itself.
+/// Kernel events observed since the last poll.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Told {
-    /// The guard was changed by another, or events were lost.
+    /// Another process modified the guard, or nftables events were lost.
     pub guard_lost: bool,
-    /// An address was taken off by another.
+    /// Another process removed a VIP, or address events were lost.
     pub address_lost: bool,
-    /// An interface came up.
+    /// An interface gained carrier.
     pub link_up: bool,
-    /// An interface changed.
+    /// The state of an interface changed.
     pub link: bool,
-    /// Another claimed an address: frames of such.
+    /// Number of frames in which another host claimed a VIP.
     pub claims: u32,
 }
 
-/// An interface with addresses.
+/// Network interface that carries VIPs or whose carrier is monitored.
 struct Interface {
     name: String,
     link: Option<Link>,
-    /// Hear there who claims addresses: by ARP, and by neighbour advertisements.
+    /// Packet sockets that detect address conflicts: one for ARP, one for neighbour advertisements.
     ears: Vec<OwnedFd>,
 }
 
-/// Linux.
+/// `Kernel` implementation based on netlink and packet sockets.
 pub struct Linux {
     kind: GuardKind,
     guard: Guard,
@@ -175,15 +178,16 @@ pub struct Linux {
     filter_port: u32,
     route_events: Socket,
     filter_events: Socket,
-    /// Sends frames.
+    /// Packet socket for sending announcements.
     mouth: OwnedFd,
 }
 
 impl Linux {
-    /// Opens what it takes, and sees that all of it is possible; changes nothing.
+    /// Opens the required sockets and checks that the kernel supports the guard, without changing
+    /// any state.
     ///
     /// # Errors
-    /// What is not there, or not permitted.
+    /// Fails if an interface, a kernel feature or a privilege is missing.
     pub fn open(cluster: &str, addresses: Vec<Placed>, kind: GuardKind) -> Result<Self, String> {
         let failed = |what: &str| {
             let what = what.to_owned();
@@ -213,7 +217,7 @@ impl Linux {
                 )
             })?;
         }
-        // Before anything is built, so that nothing is missed.
+        // Subscribe before installing anything, so that no event is missed.
         let filter_events = open(SockProtocol::NetlinkNetFilter, NFTABLES)
             .map_err(failed("cannot hear of changes of nftables"))?;
         let route_events = open(SockProtocol::NetlinkRoute, address::GROUPS)
@@ -252,7 +256,7 @@ impl Linux {
         Ok(linux)
     }
 
-    /// Watches the carrier of these interfaces as well, on which no address is put.
+    /// Also monitors the carrier of the interfaces `names`, which carry no VIPs.
     #[must_use]
     pub fn watching(mut self, names: &[String]) -> Self {
         for name in names {
@@ -264,13 +268,13 @@ impl Linux {
         self
     }
 
-    /// What to wait for before [`Self::told`] has something to tell.
+    /// Returns the descriptors to poll before calling [`Self::told`].
     pub fn sources(&self) -> impl Iterator<Item = BorrowedFd<'_>> {
         let ears = self.interfaces.iter().flat_map(|interface| &interface.ears);
         [self.route_events.as_fd(), self.filter_events.as_fd()].into_iter().chain(ears.map(AsFd::as_fd))
     }
 
-    /// What happened since it was asked last.
+    /// Returns the kernel events since the last call.
     pub fn told(&mut self) -> Told {
         let mut told = Told::default();
         self.hear_filter(&mut told);
@@ -322,7 +326,7 @@ impl Linux {
         let mut frame = [0; FRAME];
         let ears = self.interfaces.iter().flat_map(|one| one.ears.iter().map(move |ears| (one, ears)));
         for (interface, ears) in ears {
-            // A flood on the link is heard out at the next calls.
+            // Bound the work per call; the rest of a flood is read by later calls.
             for _ in 0..FRAMES {
                 let Ok(length) = recv(ears.as_raw_fd(), &mut frame, MsgFlags::empty()) else { break };
                 let own = interface.link.and_then(|link| link.mac);
@@ -335,12 +339,12 @@ impl Linux {
         }
     }
 
-    /// Has nftables do all of it.
+    /// Sends the nftables batches in order, stopping at the first error.
     fn carry_out(&mut self, batches: &[Vec<u8>]) -> io::Result<()> {
         batches.iter().try_for_each(|batch| self.filter.ask(batch))
     }
 
-    /// Where an address is put.
+    /// Returns the interface that carries the VIP `ip`.
     fn place(&self, ip: IpAddr) -> Option<Link> {
         let placed = self.addresses.iter().find(|placed| placed.ip == ip)?;
         self.link(&placed.interface)
@@ -350,7 +354,7 @@ impl Linux {
         self.interfaces.iter().find(|interface| interface.name == name)?.link
     }
 
-    /// The frames of all addresses, and where each goes.
+    /// Returns the announcement frames of all VIPs, each with its interface index and EtherType.
     fn all_frames(&self) -> impl Iterator<Item = (u32, u16, Vec<u8>)> {
         self.addresses.iter().flat_map(|placed| {
             let link = self.link(&placed.interface);
@@ -369,7 +373,7 @@ impl Kernel for Linux {
     }
 
     fn build(&mut self) -> io::Result<()> {
-        // An interface that came anew has another number.
+        // A recreated interface has a new index.
         for interface in &mut self.interfaces {
             let link = address::link(&mut self.routes, &interface.name);
             let is_needed = self.addresses.iter().any(|placed| placed.interface == interface.name);
@@ -433,7 +437,7 @@ impl Kernel for Linux {
         if self.kind == GuardKind::Kernel {
             let batches =
                 if places.is_empty() { vec![self.relay.demolish()] } else { self.relay.end(places) };
-            // An address that is gone already cannot be taken away.
+            // Errors are ignored: the entries may already be gone.
             let _ = self.carry_out(&batches);
         }
     }
@@ -463,7 +467,7 @@ impl Kernel for Linux {
 
     fn demolish(&mut self) {
         if self.kind == GuardKind::Kernel {
-            // Without it the table stays, closed.
+            // On failure the table remains, with the guard closed.
             let _ = self.filter.ask(&self.guard.demolish());
         }
     }

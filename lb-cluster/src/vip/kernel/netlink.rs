@@ -1,4 +1,4 @@
-//! Netlink: sockets, and the form of messages and attributes.
+//! Netlink sockets, and the encoding of messages and attributes.
 
 use netlink_packet_core::{NLA_F_NESTED, NLMSG_ALIGNTO};
 use nix::errno::Errno;
@@ -9,18 +9,18 @@ use nix::sys::socket::{
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-/// The longest answer or event.
+/// Size of the receive buffer for one datagram, in bytes.
 const PACKET: usize = 64 << 10;
-/// Bytes of events that may wait.
+/// Kernel receive buffer size of event sockets, in bytes.
 const EVENTS: usize = 4 << 20;
-/// Length, type, flags, sequence and port.
+/// Size of `nlmsghdr`: length, type, flags, sequence number and port ID.
 const HEADER: usize = 16;
-/// The type of errors and acknowledgements.
+/// `NLMSG_ERROR`, the type of errors and acknowledgements.
 const ERROR: u16 = 2;
-/// The type of the last message of a list.
+/// `NLMSG_DONE`, the type of the last message of a dump.
 const DONE: u16 = 3;
 
-/// A socket to one part of the kernel.
+/// Non-blocking netlink socket.
 #[derive(Debug)]
 pub(super) struct Socket {
     fd: OwnedFd,
@@ -28,37 +28,39 @@ pub(super) struct Socket {
 }
 
 impl Socket {
-    /// A socket that hears the groups of a mask, too.
+    /// Opens a socket subscribed to the multicast groups in the mask `groups`.
     pub(super) fn open(protocol: SockProtocol, groups: u32) -> io::Result<Self> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let fd = socket(AddressFamily::Netlink, SockType::Raw, flags, protocol)?;
         if groups != 0 {
-            // Others may change much at once, and an event that is lost counts as the worst.
+            // Enlarge the buffer: other processes can cause bursts of events, and a lost event is
+            // treated as the worst case.
             let _ = setsockopt(&fd, RcvBufForce, &EVENTS);
         }
         bind(fd.as_raw_fd(), &NetlinkAddr::new(0, groups))?;
         Ok(Self { fd, buffer: vec![0; PACKET] })
     }
 
-    /// What the kernel knows it by, and names as the author of what it changes.
+    /// Returns the socket's port ID, which the kernel includes in the events that its requests
+    /// cause.
     pub(super) fn port(&self) -> io::Result<u32> {
         Ok(getsockname::<NetlinkAddr>(self.fd.as_raw_fd())?.pid())
     }
 
-    /// Has something done: the kernel does it before this returns.
+    /// Sends a request and checks the acknowledgement. The kernel executes it synchronously.
     ///
     /// # Errors
-    /// The kernel's.
+    /// Returns the error reported by the kernel.
     pub(super) fn ask(&mut self, request: &[u8]) -> io::Result<()> {
         self.query(request, |_| ())
     }
 
-    /// Asks the kernel, and has `show` see its answers.
+    /// Sends a request and calls `show` for each response message.
     ///
     /// # Errors
     /// As for [`Self::ask`].
     pub(super) fn query(&mut self, request: &[u8], mut show: impl FnMut(&Message<'_>)) -> io::Result<()> {
-        // What a request that failed half-way has left is not this one's.
+        // Discard responses left over from an earlier request that failed part-way.
         while self.read(|_| ())? {}
         sendto(self.fd.as_raw_fd(), request, &NetlinkAddr::new(0, 0), MsgFlags::empty())?;
         let mut outcome = None;
@@ -72,7 +74,7 @@ impl Socket {
         outcome.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into()))
     }
 
-    /// Asks for all there is of something, and shows it.
+    /// Sends a dump request and calls `show` for each returned message.
     ///
     /// # Errors
     /// As for [`Self::ask`].
@@ -92,10 +94,10 @@ impl Socket {
         ended.unwrap_or(Ok(()))
     }
 
-    /// Shows what the next packet holds. False: there is none now.
+    /// Calls `show` for each message of the next datagram. Returns false if none is queued.
     ///
     /// # Errors
-    /// The system's; `ENOBUFS` where some were lost.
+    /// Fails if `recv` fails, with `ENOBUFS` if messages were lost.
     pub(super) fn read(&mut self, mut show: impl FnMut(&Message<'_>)) -> io::Result<bool> {
         let length = loop {
             match recv(self.fd.as_raw_fd(), &mut self.buffer, MsgFlags::empty()) {
@@ -112,7 +114,7 @@ impl Socket {
         Ok(true)
     }
 
-    /// Shows all that has come. True: some was lost, whatever it was.
+    /// Calls `show` for all queued messages. Returns true if any may have been lost.
     pub(super) fn drain(&mut self, mut show: impl FnMut(&Message<'_>)) -> bool {
         let mut lost = false;
         loop {
@@ -136,14 +138,14 @@ impl AsFd for Socket {
     }
 }
 
-/// A message that came.
+/// Received netlink message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Message<'a> {
     pub(super) kind: u16,
-    /// The port of whoever caused an event.
+    /// Port ID of the socket that caused the event.
     pub(super) port: u32,
     pub(super) body: &'a [u8],
-    /// With its header.
+    /// Complete message, including the header.
     pub(super) whole: &'a [u8],
 }
 
@@ -160,13 +162,13 @@ impl<'a> Message<'a> {
         Some((message, bytes.get(aligned(length)..).unwrap_or_default()))
     }
 
-    /// The code, of an error; 0 of an acknowledgement.
+    /// Returns the code of an `NLMSG_ERROR` message, which is 0 for an acknowledgement.
     fn error(&self) -> Option<i32> {
         (self.kind == ERROR).then(|| self.body.first_chunk().map_or(0, |code| i32::from_ne_bytes(*code)))
     }
 }
 
-/// The attributes that follow a message's fixed part.
+/// Iterates over the type and value of each attribute in `bytes`.
 pub(super) fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8])> {
     std::iter::from_fn(move || {
         let length = usize::from(u16::from_ne_bytes(bytes.first_chunk().copied()?));
@@ -181,22 +183,22 @@ const fn aligned(length: usize) -> usize {
     length.next_multiple_of(NLMSG_ALIGNTO as usize)
 }
 
-/// Bytes that attributes are appended to.
+/// Buffer for building netlink messages and attributes.
 #[derive(Debug, Default)]
 pub(super) struct Bytes(pub(super) Vec<u8>);
 
 impl Bytes {
-    /// A value.
+    /// Appends an attribute with a raw value.
     pub(super) fn put(&mut self, kind: u16, value: &[u8]) -> &mut Self {
         self.within(kind, |bytes| bytes.0.extend_from_slice(value))
     }
 
-    /// A number, as nfnetlink has them.
+    /// Appends a big-endian `u32` attribute, as nfnetlink expects.
     pub(super) fn number(&mut self, kind: u16, number: u32) -> &mut Self {
         self.put(kind, &number.to_be_bytes())
     }
 
-    /// Text.
+    /// Appends a NUL-terminated string attribute.
     pub(super) fn text(&mut self, kind: u16, text: &str) -> &mut Self {
         self.within(kind, |bytes| {
             bytes.0.extend_from_slice(text.as_bytes());
@@ -204,7 +206,7 @@ impl Bytes {
         })
     }
 
-    /// Attributes within one.
+    /// Appends a nested attribute whose content `fill` writes.
     pub(super) fn nest(&mut self, kind: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
         self.within(kind | NLA_F_NESTED, fill)
     }
@@ -214,7 +216,7 @@ impl Bytes {
         self.0.extend_from_slice(&[0; 2]);
         self.0.extend_from_slice(&kind.to_ne_bytes());
         fill(self);
-        // Values are of this crate's making, and far shorter.
+        // Cannot overflow: this crate's attributes are far smaller than 64 KiB.
         let length = u16::try_from(self.0.len() - start).unwrap_or(u16::MAX);
         if let Some(place) = self.0.get_mut(start..start + 2) {
             place.copy_from_slice(&length.to_ne_bytes());
@@ -223,7 +225,7 @@ impl Bytes {
         self
     }
 
-    /// A message around what is filled in.
+    /// Appends a message whose body `fill` writes.
     pub(super) fn message(&mut self, kind: u16, flags: u16, fill: impl FnOnce(&mut Self)) -> &mut Self {
         let start = self.0.len();
         self.0.extend_from_slice(&[0; 4]);

@@ -1,13 +1,13 @@
-//! Tables of nftables at the edge of interfaces (family `netdev`), as the batches that make them.
+//! Encodes netlink batches for nftables tables of the `netdev` family.
 
 use super::netlink::Bytes;
 
-/// nftables among the subsystems of nfnetlink.
+/// nfnetlink subsystem ID of nftables (`NFNL_SUBSYS_NFTABLES`).
 pub(super) const SUBSYSTEM: u16 = 10;
-/// The family of tables whose chains hang on interfaces.
+/// `NFPROTO_NETDEV`, the family of tables whose chains attach to interfaces.
 pub(super) const NETDEV: u8 = 5;
 
-/// Kinds of messages.
+/// nftables message types.
 pub(super) mod is {
     pub(in super::super) const BATCH_BEGIN: u16 = 0x10;
     pub(in super::super) const BATCH_END: u16 = 0x11;
@@ -26,30 +26,31 @@ pub(super) const ACKNOWLEDGE: u16 = 4;
 pub(super) const CREATE: u16 = 0x400;
 const APPEND: u16 = 0x800;
 
-/// A set whose elements have values.
+/// `NFT_SET_MAP`: the set's elements have values.
 const MAP: u32 = 8;
-/// A set whose elements may have a time-out.
+/// `NFT_SET_TIMEOUT`: the set's elements may expire.
 pub(super) const TIMEOUT: u32 = 0x10;
-/// A set that rules add to.
+/// `NFT_SET_EVAL`: rules may add elements to the set.
 pub(super) const DYNAMIC: u32 = 0x20;
 
-/// The register of 16 bytes that single values pass through, which are the four of 4 bytes from [`WORDS`] on.
+/// `NFT_REG_1`, the 16-byte register for single values. It overlaps the four 4-byte registers
+/// starting at [`WORDS`].
 pub(super) const REGISTER: u32 = 1;
-/// The first register of 4 bytes; the others follow.
+/// `NFT_REG32_00`, the first of the consecutive 4-byte registers.
 pub(super) const WORDS: u32 = 8;
-/// The register of 16 bytes that values of sets are loaded into: no key reaches so far.
+/// `NFT_REG_4`, the 16-byte register for map lookup results. No key is long enough to overlap it.
 pub(super) const VALUE: u32 = 4;
 const VERDICT: u32 = 0;
 
 pub(super) const DROP: u32 = 0;
 pub(super) const ACCEPT: u32 = 1;
 
-/// Where a field lies: behind the Ethernet header's beginning, the network header's, or the transport header's.
+/// Payload bases: offsets count from the link, network or transport header.
 pub(super) const LINK_HEADER: u32 = 0;
 pub(super) const NETWORK_HEADER: u32 = 1;
 pub(super) const TRANSPORT_HEADER: u32 = 2;
 
-/// Facts of a packet: its EtherType, and the protocol that its network header names.
+/// Meta keys for the packet's EtherType and (below) its transport protocol.
 pub(super) const PROTOCOL: u32 = 1;
 pub(super) const TRANSPORT: u32 = 16;
 
@@ -58,7 +59,7 @@ pub(super) const TCP: u8 = 6;
 pub(super) const IPV4: u16 = 0x0800;
 pub(super) const IPV6: u16 = 0x86dd;
 
-/// A family of addresses.
+/// IP address family.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     V4,
@@ -70,12 +71,12 @@ impl Kind {
         if ip.is_ipv4() { Self::V4 } else { Self::V6 }
     }
 
-    /// Bytes of an address.
+    /// Returns the length of an address in bytes.
     pub(super) fn length(self) -> u32 {
         if self == Self::V4 { 4 } else { 16 }
     }
 
-    /// As nft(8) names it when it lists a set.
+    /// Returns the data type ID that `nft(8)` uses to display addresses of this family.
     pub(super) fn data_type(self) -> u32 {
         if self == Self::V4 { 7 } else { 8 }
     }
@@ -89,30 +90,30 @@ impl Kind {
     }
 }
 
-/// What the elements of a set are.
+/// Definition of an nftables set or map.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Set<'a> {
     pub(super) name: &'a str,
-    /// A number of its own within its table.
+    /// ID of the set, unique within its table.
     pub(super) id: u32,
     pub(super) flags: u32,
-    /// As nft(8) knows the type, and bytes.
+    /// `nft(8)` data type ID and byte length of the keys.
     pub(super) key: (u32, u32),
-    /// Type and length of the values, where elements have some.
+    /// Data type ID and byte length of the values, if this is a map.
     pub(super) value: Option<(u32, u32)>,
-    /// The most elements; 0: as many as there are.
+    /// Maximum number of elements, or 0 for no limit.
     pub(super) size: u32,
-    /// How long elements live that a rule adds, in milliseconds.
+    /// Default timeout of elements added by a rule, in milliseconds.
     pub(super) lifetime: Option<u64>,
 }
 
-/// A table in a batch.
+/// Name of an nftables table, with methods that append messages for it to a batch.
 pub(super) struct Table<'a> {
     pub(super) name: &'a str,
 }
 
 impl Table<'_> {
-    /// A message about the table itself.
+    /// Appends a message that creates or deletes the table.
     pub(super) fn say(&self, batch: &mut Bytes, kind: u16, flags: u16) {
         request(batch, kind, flags, |body| {
             body.text(1, self.name);
@@ -139,7 +140,8 @@ impl Table<'_> {
         });
     }
 
-    /// A message about elements of a set, which live for so many milliseconds or to their end.
+    /// Appends a message that adds or deletes set elements, with an optional timeout in
+    /// milliseconds.
     pub(super) fn elements(
         &self,
         batch: &mut Bytes,
@@ -151,7 +153,7 @@ impl Table<'_> {
         self.entries(batch, (kind, flags), set, keys.map(|key| (key, None)), millis);
     }
 
-    /// Adds or takes away elements with values.
+    /// Appends a message that adds or deletes elements with optional values.
     pub(super) fn entries(
         &self,
         batch: &mut Bytes,
@@ -181,7 +183,8 @@ impl Table<'_> {
         });
     }
 
-    /// A chain at an interface: what comes in (hook 0) or goes out (hook 1); the lower the priority, the sooner.
+    /// Appends a chain on `interface` at the ingress (0) or egress (1) hook. Lower priorities run
+    /// first.
     pub(super) fn chain(&self, batch: &mut Bytes, name: &str, hook: u32, priority: u32, interface: &str) {
         request(batch, is::NEW_CHAIN, CREATE, |body| {
             body.text(1, self.name).text(3, name).nest(4, |at| {
@@ -191,7 +194,7 @@ impl Table<'_> {
         });
     }
 
-    /// A rule at the end of a chain.
+    /// Appends a rule to the end of `chain`.
     pub(super) fn rule(&self, batch: &mut Bytes, chain: &str, fill: impl FnOnce(&mut Bytes)) {
         request(batch, is::NEW_RULE, CREATE | APPEND, |body| {
             body.text(1, self.name).text(2, chain).nest(4, fill);
@@ -199,7 +202,7 @@ impl Table<'_> {
     }
 }
 
-/// A batch: all of it is done, or nothing.
+/// Builds a batch, which the kernel applies atomically.
 pub(super) fn batch(fill: impl FnOnce(&mut Bytes)) -> Vec<u8> {
     let mut bytes = Bytes::default();
     let edge = [0, 0, 0, 10];
@@ -222,19 +225,19 @@ fn expression(list: &mut Bytes, name: &str, fill: impl FnOnce(&mut Bytes)) {
     });
 }
 
-/// Loads a fact of the packet.
+/// Appends an expression that loads the packet metadata `key` into the register.
 pub(super) fn meta(list: &mut Bytes, key: u32) {
     expression(list, "meta", |data| {
         data.number(1, REGISTER).number(2, key);
     });
 }
 
-/// Goes on where the register has this value.
+/// Appends a match that requires the register to equal `value`.
 pub(super) fn equals(list: &mut Bytes, value: &[u8]) {
     compare(list, 0, value);
 }
 
-/// Goes on where the register has another value.
+/// Appends a match that requires the register to differ from `value`.
 pub(super) fn differs(list: &mut Bytes, value: &[u8]) {
     compare(list, 1, value);
 }
@@ -247,7 +250,7 @@ fn compare(list: &mut Bytes, how: u32, value: &[u8]) {
     });
 }
 
-/// Keeps those bits of the register's first byte.
+/// Appends an expression that masks the register's first byte with `bits`.
 pub(super) fn mask(list: &mut Bytes, bits: u8) {
     expression(list, "bitwise", |data| {
         data.number(1, REGISTER).number(2, REGISTER).number(3, 1);
@@ -260,21 +263,21 @@ pub(super) fn mask(list: &mut Bytes, bits: u8) {
     });
 }
 
-/// Loads a field of a header.
+/// Appends an expression that loads a header field into `register`.
 pub(super) fn payload(list: &mut Bytes, register: u32, base: u32, offset: u32, length: u32) {
     expression(list, "payload", |data| {
         data.number(1, register).number(2, base).number(3, offset).number(4, length);
     });
 }
 
-/// Writes a register's first bytes into the packet's Ethernet header.
+/// Appends an expression that copies bytes from `register` into the Ethernet header.
 pub(super) fn write_link(list: &mut Bytes, register: u32, offset: u32, length: u32) {
     expression(list, "payload", |data| {
         data.number(2, LINK_HEADER).number(3, offset).number(4, length).number(5, register);
     });
 }
 
-/// Loads a value of the rule's own.
+/// Appends an expression that loads the constant `value` into the register.
 pub(super) fn load(list: &mut Bytes, value: &[u8]) {
     expression(list, "immediate", |data| {
         data.number(1, REGISTER).nest(2, |data| {
@@ -283,35 +286,39 @@ pub(super) fn load(list: &mut Bytes, value: &[u8]) {
     });
 }
 
-/// Goes on where a set has what is in the registers from `register` on; or has it not.
+/// Appends a match that requires the key starting at `register` to be in `set`, or absent from it
+/// if `has` is false.
 pub(super) fn lookup(list: &mut Bytes, register: u32, set: &str, has: bool) {
     expression(list, "lookup", |data| {
         data.text(1, set).number(2, register).number(5, u32::from(!has));
     });
 }
 
-/// Loads the value that a set has for what is in the registers from `register` on into [`VALUE`]; goes on where there is one.
+/// Appends a map lookup of the key starting at `register`. The rule continues only on a hit, with
+/// the result in [`VALUE`].
 pub(super) fn find(list: &mut Bytes, register: u32, set: &str) {
     expression(list, "lookup", |data| {
         data.text(1, set).number(2, register).number(3, VALUE);
     });
 }
 
-/// Adds what is in the registers from [`WORDS`] on to a set, for so many milliseconds.
+/// Appends an expression that adds the key starting at [`WORDS`] to `set`, with a timeout of
+/// `millis`.
 pub(super) fn remember(list: &mut Bytes, set: &str, millis: u64) {
     expression(list, "dynset", |data| {
         data.text(1, set).number(3, 1).number(4, WORDS).put(6, &millis.to_be_bytes());
     });
 }
 
-/// Sends the packet, as it is by now, out of the interface whose number is in the register.
+/// Appends an expression that forwards the packet through the interface whose index is in the
+/// register.
 pub(super) fn forward(list: &mut Bytes) {
     expression(list, "fwd", |data| {
         data.number(1, REGISTER);
     });
 }
 
-/// Ends the chain.
+/// Appends a verdict, which ends evaluation of the chain.
 pub(super) fn verdict(list: &mut Bytes, verdict: u32) {
     expression(list, "immediate", |data| {
         data.number(1, VERDICT).nest(2, |data| {

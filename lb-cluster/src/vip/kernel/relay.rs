@@ -1,11 +1,13 @@
-//! The relay: an nftables table that sends packets of connections which run on at a node that held the addresses before to that node.
-//! They leave as they came, under other Ethernet addresses.
+//! The relay: an nftables table that forwards packets to the previous VIP holder that still serves
+//! their connection. Only the Ethernet addresses are rewritten.
 //!
-//! In the first moments of a tenure the last holder still takes connections, of clients that have not heard of the move: all packets go
-//! to it but those of connections that are this node's. Then it names its connections, and only theirs go.
+//! Right after a handover, the previous holder still accepts connections from clients that have not
+//! learned of the move, so all packets are forwarded except those of local connections. Once it has
+//! listed its connections, only their packets are forwarded.
 //!
-//! Where addresses move often, a packet may pass several nodes. None comes back: a node knows a connection by whoever named it first, who
-//! knew of it before; and nobody gives addresses away before its own predecessor has named all.
+//! After several handovers, a packet may traverse several nodes, but it cannot loop. A node
+//! attributes a connection to the first node that listed it, which had it earlier, and no node
+//! hands over the VIPs before its own predecessor's list is complete.
 
 use super::frames::Mac;
 use super::guard::FIRST;
@@ -20,42 +22,44 @@ use std::collections::{HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// How long the last holder may take to name its connections.
+/// Time allowed for the previous holder to list its connections.
 const SETTLING: Duration = Duration::from_secs(5);
-/// How long it is remembered that a connection is this node's, in milliseconds: until the others are named, and a while ...
+/// Time in milliseconds for which a connection stays marked as local; comfortably longer than
+/// `SETTLING`.
 const REMEMBERED: u64 = 30_000;
-/// ... and where its client's port was that of another connection before.
+/// Time in milliseconds for which a connection stays marked as local if it reuses the addresses and
+/// ports of a relayed one.
 const USED_AGAIN: u64 = 24 * 3600 * 1000;
-/// The most connections whose packets are sent on, and that may begin in the first moments.
+/// Maximum number of relayed connections, and of local connections tracked during a handover.
 pub const MOST: usize = 1 << 18;
-/// Elements in one message, whose length the kernel counts in 16 bits.
+/// Maximum number of set elements per message, because attribute lengths are 16-bit.
 const TOGETHER: usize = 500;
 
-/// Bytes of an Ethernet address, and how nft(8) knows the type.
+/// `nft(8)` data type ID and byte length of an Ethernet address.
 const MAC: (u32, u32) = (9, 6);
 const FLAGS: u32 = 13;
 const SYN: u8 = 2;
 const ACK: u8 = 16;
 
-/// A client's end of a connection, and the virtual address that it leads to.
+/// Endpoints of a TCP connection to a VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Connection {
-    /// The client's end.
+    /// Client address and port.
     pub client: SocketAddr,
-    /// The other.
+    /// VIP and local port.
     pub address: SocketAddr,
 }
 
-/// Where an address was.
+/// Link-layer location of a VIP on its previous holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// The address.
+    /// The virtual IP address.
     pub ip: IpAddr,
-    /// The Ethernet address of the interface that it was on.
+    /// MAC address of the interface that carried the VIP.
     pub mac: [u8; 6],
 }
 
-/// An interface that packets come in by, and leave.
+/// Interface on which relayed packets arrive and are sent out again.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Way {
     pub(super) interface: String,
@@ -63,15 +67,16 @@ pub(super) struct Way {
     pub(super) mac: Mac,
 }
 
-/// What is sent on. Its methods give the batches that make it so.
+/// State of the relay table. Its methods return the nftables batches that apply each change.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Relay {
     table: String,
     is_there: bool,
-    /// Where the addresses were last, and whether connections are still to be named there.
+    /// VIP locations on the most recent previous holder, and (below) whether its connection list is
+    /// still incomplete.
     places: Vec<Place>,
     settles: bool,
-    /// Connections to the addresses that ran here when they came.
+    /// Local connections to the VIPs that already existed at the handover.
     own: HashSet<Connection>,
     others: HashMap<Connection, Mac>,
 }
@@ -81,7 +86,7 @@ impl Relay {
         Self { table, ..Self::default() }
     }
 
-    /// The addresses are to come from there, and these connections to them run here.
+    /// Starts relaying to the previous holder at `places`, except for the local connections `own`.
     pub(super) fn begin(&mut self, ways: &[Way], places: &[Place], own: Vec<Connection>) -> Vec<Vec<u8>> {
         let mut batches = Vec::new();
         if !std::mem::replace(&mut self.is_there, true) {
@@ -113,7 +118,8 @@ impl Relay {
         batches
     }
 
-    /// Names connections that run on where the addresses were. What this node knows of a connection already counts for more.
+    /// Registers connections served by the previous holder. Those already known as local or relayed
+    /// keep their assignment.
     pub(super) fn name(&mut self, connections: &[Connection]) -> Vec<Vec<u8>> {
         let mut named = Vec::new();
         for connection in connections {
@@ -129,18 +135,18 @@ impl Relay {
         self.change(&named, is::NEW_ELEMENT)
     }
 
-    /// All connections have been named.
+    /// Ends the initial phase, once the previous holder has listed all its connections.
     pub(super) fn settle(&mut self) -> Vec<u8> {
         self.own = HashSet::new();
         self.settles = false;
         acknowledged(&Table { name: &self.table }, |batch| {
-            // What has timed out can be taken out no more.
+            // Add the elements first, since deleting ones that have expired would fail.
             self.settling(batch, (is::NEW_ELEMENT, CREATE), Some(1));
             self.settling(batch, (is::DELETE_ELEMENT, 0), None);
         })
     }
 
-    /// Nothing runs on any more at a node that was there.
+    /// Stops relaying to the node at `places`, and deletes the table if nothing is left to relay.
     pub(super) fn end(&mut self, places: &[Place]) -> Vec<Vec<u8>> {
         let is_there = |mac: &Mac| places.iter().any(|place| place.mac == *mac);
         let ended: Vec<_> = self.others.extract_if(|_, mac| is_there(mac)).collect();
@@ -148,7 +154,7 @@ impl Relay {
         if is_done { vec![self.demolish()] } else { self.change(&ended, is::DELETE_ELEMENT) }
     }
 
-    /// Takes the table away, also that of an earlier life.
+    /// Returns a batch that deletes the table, including one left by a previous run.
     pub(super) fn demolish(&mut self) -> Vec<u8> {
         *self = Self::new(std::mem::take(&mut self.table));
         let table = Table { name: &self.table };
@@ -183,7 +189,7 @@ impl Relay {
         some.collect()
     }
 
-    /// A message about the addresses whose connections are not named yet.
+    /// Appends a message that adds or deletes the VIPs whose connection lists are incomplete.
     fn settling(&self, batch: &mut Bytes, message: (u16, u16), millis: Option<u64>) {
         let table = Table { name: &self.table };
         for kind in KINDS {
@@ -220,7 +226,7 @@ impl Relay {
             }
             for (number, way) in ways.iter().enumerate() {
                 let chain = format!("in{number}");
-                // Behind the guard.
+                // Run directly after the guard's chain.
                 table.chain(batch, &chain, 0, FIRST + 1, &way.interface);
                 KINDS.iter().for_each(|kind| write(&table, batch, &chain, *kind, way));
             }
@@ -231,7 +237,7 @@ impl Relay {
 
 const KINDS: [Kind; 2] = [Kind::V4, Kind::V6];
 
-/// A batch whose last message tells of success.
+/// Builds a batch whose last message requests an acknowledgement.
 fn acknowledged(table: &Table<'_>, fill: impl FnOnce(&mut Bytes)) -> Vec<u8> {
     batch(|batch| {
         fill(batch);
@@ -258,7 +264,7 @@ fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Wa
         let offset = if kind == Kind::V4 { 16 } else { 24 };
         payload(list, REGISTER, NETWORK_HEADER, offset, kind.length());
     };
-    // To the Ethernet address that was found.
+    // Forward the packet to the MAC address returned by the map lookup.
     let relay = |list: &mut Bytes| {
         write_link(list, VALUE, 0, MAC.1);
         load(list, &way.mac);
@@ -273,7 +279,8 @@ fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Wa
         load_key(list, kind);
         remember(list, &own_set(kind), REMEMBERED);
     });
-    // A client may use a port again; then the connection is this node's, also later.
+    // A SYN that reuses a relayed connection's ports starts a local connection, which must stay
+    // local.
     rule(batch, &|list| {
         begins(list);
         load_key(list, kind);
@@ -301,7 +308,8 @@ fn write(table: &Table<'_>, batch: &mut Bytes, chain: &str, kind: Kind, way: &Wa
     });
 }
 
-/// Loads what [`key`] gives: registers of 4 bytes, ports in registers of their own.
+/// Loads the packet's connection in the layout of [`key`], with each port padded to its own 4-byte
+/// register.
 fn load_key(list: &mut Bytes, kind: Kind) {
     let (from, to) = if kind == Kind::V4 { (12, 16) } else { (8, 24) };
     let words = kind.length() / 4;
@@ -311,7 +319,7 @@ fn load_key(list: &mut Bytes, kind: Kind) {
     payload(list, WORDS + 2 * words + 1, TRANSPORT_HEADER, 2, 2);
 }
 
-/// A connection as an element; none where it is of the other family.
+/// Encodes a connection as a set key, or returns `None` if it is not of family `kind`.
 fn key(kind: Kind, connection: &Connection) -> Option<Vec<u8>> {
     let mut key = Vec::new();
     for end in [connection.client, connection.address] {
@@ -333,23 +341,24 @@ fn octets(ip: IpAddr) -> Vec<u8> {
     }
 }
 
-/// As nft(8) knows the type: an address, a port, an address, a port.
+/// Returns the `nft(8)` data type ID of the concatenation address, port, address, port.
 fn connection_type(kind: Kind) -> u32 {
     const PORT: u32 = 13;
     [PORT, kind.data_type(), PORT].iter().fold(kind.data_type(), |all, part| all << 6 | part)
 }
 
-/// The set of addresses whose connections are not named yet, with where they were.
+/// Returns the name of the map from VIPs with incomplete connection lists to the previous holder's
+/// MAC address.
 fn settling(kind: Kind) -> String {
     format!("settling{}", kind.version())
 }
 
-/// The set of connections that are this node's, as long as it could be doubted.
+/// Returns the name of the set of local connections that could be mistaken for relayed ones.
 fn own_set(kind: Kind) -> String {
     format!("own{}", kind.version())
 }
 
-/// The set of connections that run elsewhere, with where.
+/// Returns the name of the map from relayed connections to the MAC address of their node.
 fn others(kind: Kind) -> String {
     format!("others{}", kind.version())
 }

@@ -1,4 +1,5 @@
-//! The real kernel, in a network namespace of its own; needs root, ip(8) and nft(8).
+//! Tests against the real kernel in a private network namespace. They need root, `ip(8)` and
+//! `nft(8)`.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::frames::{ARP, IPV6, announcements, claim};
@@ -16,7 +17,7 @@ use std::time::{Duration, Instant};
 
 const IP: Ipv4Addr = Ipv4Addr::new(10, 9, 8, 7);
 const IP6: &str = "fd00::9";
-/// Longer than any answer takes.
+/// Time to wait for a frame; longer than any response takes.
 const A_WHILE: Duration = Duration::from_millis(100);
 
 fn sh(command: &str) {
@@ -24,7 +25,8 @@ fn sh(command: &str) {
     assert!(status.success(), "{command}");
 }
 
-/// Runs it in a namespace with a pair of interfaces, `near` and `far`; or says why not.
+/// Runs `test` in a new network namespace with the veth pair `near` and `far`, or skips it with a
+/// reason.
 fn in_a_namespace(test: impl FnOnce() + Send + 'static) {
     if debian::require_all([debian::IP, debian::NFT]).is_none() || !skip::unless_root() {
         return;
@@ -44,7 +46,7 @@ fn in_a_namespace(test: impl FnOnce() + Send + 'static) {
     thread::spawn(work).join().unwrap();
 }
 
-/// The other end of the wire.
+/// Packet socket on the `far` end of the veth pair.
 struct Far {
     socket: OwnedFd,
     index: u32,
@@ -59,7 +61,7 @@ impl Far {
         Self { socket, index }
     }
 
-    /// What arrived in a while and is of interest.
+    /// Returns whether a frame matching `is` arrives within `A_WHILE`.
     fn hears(&self, is: impl Fn(&[u8]) -> bool) -> bool {
         let begun = Instant::now();
         let mut frame = [0; 128];
@@ -77,17 +79,17 @@ impl Far {
         while recv(self.socket.as_raw_fd(), &mut [0; 128], MsgFlags::empty()).is_ok() {}
     }
 
-    /// Somebody answers who has the address.
+    /// Sends an ARP probe for the VIP and returns whether it is answered.
     fn finds(&self) -> bool {
         self.drain();
         let mut question = announcements([2, 0, 0, 0, 0, 1], IP.into()).remove(0).1;
-        question[28..32].fill(0); // from nobody, as one that looks whether an address is free
+        question[28..32].fill(0); // sender 0.0.0.0, as in an ARP probe
         let to = crate::sys::link_address(self.index, ARP).unwrap();
         sendto(self.socket.as_raw_fd(), &question, &to, MsgFlags::empty()).unwrap();
         self.hears(|frame| claim(frame).is_some_and(|(_, ip)| ip == IpAddr::from(IP)))
     }
 
-    /// Somebody says unasked that it has the address.
+    /// Announces the VIPs and returns whether the announcement arrives.
     fn is_told(&self, linux: &mut Linux) -> bool {
         self.drain();
         (0..linux.frames()).for_each(|frame| linux.announce(frame));
@@ -118,7 +120,7 @@ fn nothing_comes_from_or_to_an_address_but_under_a_lease() {
         assert!(far.finds() && far.is_told(&mut linux));
         linux.announce(2);
         assert!(far6.hears(is_advertisement));
-        // Opening again replaces the time that was left.
+        // Opening the guard again replaces the remaining time.
         linux.open(Duration::from_millis(100)).unwrap();
         sleep(Duration::from_millis(150));
         assert!(!far.finds() && !far.is_told(&mut linux));
@@ -145,7 +147,7 @@ fn claims_of_others_are_heard_of_either_family() {
             sleep(A_WHILE);
             assert_eq!(linux.told().claims, claims, "{ip}");
         }
-        // Other traffic of IPv6 wakes nobody.
+        // Other IPv6 traffic does not reach the conflict detection socket.
         sh(
             "ip -6 addr add fd00::1/64 dev near nodad; ping -6 -c 1 -W 1 -I near ff02::1 >/dev/null 2>&1 || true",
         );

@@ -1,4 +1,4 @@
-//! Single steps.
+//! Unit tests that drive the VIP state machine step by step.
 
 use crate::vip::{Action, Announcer, Holder, Lease, Moment, Reason, Sight};
 use std::time::Duration;
@@ -7,7 +7,7 @@ const fn ms(ms: u64) -> Moment {
     Duration::from_millis(ms)
 }
 
-/// E = 300 ms: the lease is 225 ms.
+/// Returns a state machine with a 300 ms election timeout and hence a 225 ms lease.
 fn holder() -> Holder {
     Holder::new(Lease::new(ms(300)), ms(0))
 }
@@ -25,7 +25,7 @@ fn leader(now: u64, acked: u64) -> Sight {
     }
 }
 
-/// A holder at 1000 ms whose lease ends at 1215 ms.
+/// Returns a state machine that acquired the VIPs at 1000 ms, with a lease until 1215 ms.
 fn holding() -> Holder {
     let mut holder = holder();
     let actions = holder.step(&leader(1000, 990));
@@ -103,7 +103,7 @@ fn a_guard_that_is_lost_again_and_again_is_trusted_ever_later() {
     let mut holder = holder();
     let mut taken = Vec::new();
     for now in (1000..40_000).step_by(10) {
-        // One that is lost as soon as it is open.
+        // Simulate a guard that is lost as soon as it opens.
         let guarded = holder.held_until().is_none();
         let sight = Sight { guarded, other_fit: false, ..leader(now, now - 5) };
         if let Some(Action::Acquired(_)) = holder.step(&sight).last() {
@@ -113,7 +113,7 @@ fn a_guard_that_is_lost_again_and_again_is_trusted_ever_later() {
     let pauses: Vec<_> = taken.windows(2).map(|pair| pair[1] - pair[0]).collect();
     assert_eq!(pauses[..5], [20, 110, 210, 410, 810]);
     assert_eq!(pauses.iter().max(), Some(&5010));
-    // After a quiet time it begins anew.
+    // The backoff resets after a stable period.
     let mut last = None;
     for now in (50_000..62_000).step_by(10) {
         let sight = Sight { guarded: now != 61_000, ..leader(now, now - 5) };
@@ -179,7 +179,7 @@ fn announcements_come_in_a_burst_and_then_ever_more_seldom() {
     let sent: Vec<u64> = (0..100_000).step_by(10).filter(|now| announcer.due(ms(*now))).collect();
     assert_eq!(sent[..9], [0, 50, 100, 150, 200, 250, 750, 1750, 3750]);
     assert_eq!(sent.windows(2).map(|pair| pair[1] - pair[0]).max(), Some(30_000));
-    // Whoever stirs it all the time gets fifty a second.
+    // Even continuous bursts are limited to fifty announcements per second.
     let mut stirred = Announcer::default();
     let count = (0..1000).filter(|now| {
         stirred.burst();
