@@ -1,4 +1,5 @@
-//! All servers of one node, and what it hears of the others. Pure: it knows no clock, no socket and no thread.
+//! Shared health state of one node: all its servers and its peers' reports. Uses no clock, socket
+//! or thread.
 
 mod orphans;
 mod peers;
@@ -15,32 +16,33 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// How often a node looks at all that is not plainly up ...
+/// Interval between sweeps over the servers that are failing or not agreed to be up.
 const SWEEP: Duration = Duration::from_millis(100);
-/// ... and, where it is more than so much, at so much at a time, more often.
+/// Maximum number of servers per sweep, and (below) the shorter interval used when there are more.
 const SWEPT: usize = 256;
 const HURRY: Duration = Duration::from_millis(20);
-/// Servers of which there is news that are looked at at a time.
+/// Maximum number of servers with fresh updates evaluated per tick.
 const NEWS: usize = 1024;
-/// For how long a node knows how many servers it checks.
+/// Lifetime of the cached count of servers that this node probes.
 const LOOK: Duration = Duration::from_secs(1);
-/// Most servers that are shared; what is beyond is each node's own.
+/// Maximum number of servers with shared checks. Each node checks any further servers itself.
 pub const MAX_TARGETS: usize = 32_768;
-/// Longest name that is told, in bytes.
+/// Maximum length of a server name in a verdict, in bytes.
 const MAX_NAME: usize = 128;
 
-/// Something that operators may want to know.
+/// Shared health event to be logged or counted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Incident {
-    /// The cluster agreed on something of a server that failed here; how long it had been failing.
+    /// A verdict was committed for a server that had been failing locally for the given time.
     Agreed(Ruling, Duration),
-    /// The cluster says something else of a server.
+    /// The verdict on a server changed: name, old ruling, new ruling.
     Ruled(String, Ruling, Ruling),
-    /// This node has begun or ceased to trust what its own checks find.
+    /// This node started (true) or stopped (false) trusting its own checks.
     Trusts(bool),
 }
 
-/// The health of all servers, as this node sees it together with the others.
+/// State machine that combines local check results, peer reports and committed verdicts for all
+/// servers.
 #[derive(Debug)]
 pub struct Core {
     me: NodeId,
@@ -51,29 +53,29 @@ pub struct Core {
     digest: u64,
     peers: BTreeMap<NodeId, Peer>,
     known: Verdicts,
-    /// Servers of which something may have to be decided ...
+    /// Servers that may need a new verdict.
     open: Turns,
-    /// ... and those of them of which there is news.
+    /// Subset of `open` with updates that have not been evaluated yet.
     touched: Turns,
     swept: Duration,
-    /// How many servers this node checks, and when it counted them.
+    /// Cached number of servers that this node probes, and the time of the count.
     duties: Option<(usize, Duration)>,
     orphans: BTreeMap<TargetId, Duration>,
-    /// Up to which verdict orphans were looked for.
+    /// Cursor of the scan for orphaned verdicts.
     searched: TargetId,
-    /// What the tasks of checks are asked for.
+    /// Pending wake-ups for the engine's check tasks.
     pub wakes: Vec<(TargetId, Wake)>,
-    /// What has happened.
+    /// Events not yet logged.
     pub incidents: Vec<Incident>,
-    /// There is something to tell, or to decide perhaps.
+    /// Set when there may be messages to send or verdicts to propose.
     pub stirred: bool,
-    /// How many servers the last look at them took.
+    /// Number of servers evaluated in the last tick.
     #[cfg(test)]
     pub work: usize,
 }
 
 impl Core {
-    /// A node that has not heard of others.
+    /// Creates the state of a node with no peers or servers.
     pub fn new(me: NodeId) -> Self {
         Self {
             me,
@@ -98,37 +100,37 @@ impl Core {
         }
     }
 
-    /// This node.
+    /// Returns this node's ID.
     pub fn me(&self) -> NodeId {
         self.me
     }
 
-    /// Verdicts are shared: a majority is reached.
+    /// Returns whether the cluster has a quorum, which sharing verdicts requires.
     pub fn has_quorum(&self) -> bool {
         self.quorum
     }
 
-    /// This node trusts what its own checks find.
+    /// Returns whether this node trusts its own check results.
     pub fn is_fit(&self) -> bool {
         self.trust.holds()
     }
 
-    /// Of no server there is anything to decide.
+    /// Returns whether no server may need a new verdict.
     pub fn is_calm(&self) -> bool {
         self.open.len() == 0
     }
 
-    /// The servers that this node has.
+    /// Iterates over the servers registered on this node.
     pub fn targets(&self) -> impl Iterator<Item = (TargetId, &Target)> {
         self.targets.iter().map(|(id, target)| (*id, target))
     }
 
-    /// A server of this node.
+    /// Returns the state of a registered server.
     pub fn target(&self, id: TargetId) -> Option<&Target> {
         self.targets.get(&id)
     }
 
-    /// Another node that is heard sees a server up by its own checks.
+    /// Returns whether a reachable peer's own checks report the server as up.
     pub fn is_up_elsewhere(&self, id: TargetId, now: Duration) -> bool {
         let is_heard = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.is_present(now));
         let target = self.targets.get(&id);
@@ -137,12 +139,12 @@ impl Core {
         })
     }
 
-    /// What the cluster says, as far as this node knows.
+    /// Returns the local copy of the committed verdicts.
     pub fn known(&self) -> &Verdicts {
         &self.known
     }
 
-    /// The nodes that have to do with a server.
+    /// Returns the reachable nodes that have this server, and the prober among them.
     pub fn circle(&self, target: TargetId, now: Duration) -> Circle {
         let present = |peer: &Peer| peer.is_present(now) && peer.targets.contains(&target);
         let others = self.peers.iter().filter(|(_, peer)| present(peer)).map(|(node, _)| *node);
@@ -152,12 +154,12 @@ impl Core {
             None => self.trust.holds(),
         };
         let prober = all.iter().find(is_fit).or(all.first()).copied().unwrap_or(self.me);
-        // What cannot be agreed on for lack of room is each node's own.
+        // If the verdict table has no room for this server, each node checks it independently.
         let quorum = self.quorum && (!self.known.is_full() || self.known.get(target).is_some());
         Circle { me: self.me, all, prober, quorum }
     }
 
-    /// A server is checked on this node, or would be. False: there are too many.
+    /// Registers a server for shared checks. Returns false if `MAX_TARGETS` is reached.
     pub fn attend(&mut self, id: TargetId, name: &str, inter: Duration, state: Standing) -> bool {
         if self.targets.contains_key(&id) {
             return true;
@@ -176,7 +178,7 @@ impl Core {
         true
     }
 
-    /// This node does not check the server any more, for now or for good.
+    /// Unregisters a server whose checks are paused or removed.
     pub fn rests(&mut self, id: TargetId) {
         if self.targets.remove(&id).is_some() {
             self.digest ^= digest(id);
@@ -185,19 +187,20 @@ impl Core {
         }
     }
 
-    /// What another node has found of a server that is well, where this one has not looked.
+    /// Returns a peer's passing check result for a server that this node has not checked itself.
     pub fn hearsay(&self, id: TargetId) -> Option<&Found> {
         self.targets.get(&id)?.hearsay()
     }
 
-    /// A command may have set what traffic goes by, and the count of results.
+    /// Updates a server's local state and rise/fall status, which a runtime command may have
+    /// changed.
     pub fn stands(&mut self, id: TargetId, state: Standing, counts_up: bool) {
         if let Some(target) = self.targets.get_mut(&id) {
             target.stands(state, counts_up);
         }
     }
 
-    /// Whether this node makes the check of a server that is due now.
+    /// Returns whether this node should run the check that is due for a server.
     pub fn wants(&mut self, id: TargetId, state: Standing, now: Duration) -> bool {
         let (circle, doubts) = (self.circle(id, now), self.trust.doubts(id));
         let Some(target) = self.targets.get_mut(&id) else { return true };
@@ -211,7 +214,7 @@ impl Core {
         due
     }
 
-    /// A check of this node has ended.
+    /// Processes the result of a local check.
     pub fn found(&mut self, id: TargetId, view: View, state: Standing, now: Duration) {
         let circle = self.circle(id, now);
         let Some(target) = self.targets.get_mut(&id) else { return };
@@ -232,7 +235,8 @@ impl Core {
         }
     }
 
-    /// How many servers this node checks. They are counted when it matters, and not for each that is lost.
+    /// Returns the number of servers that this node probes. The count is cached to avoid a scan for
+    /// every failure.
     fn duties(&mut self, now: Duration) -> usize {
         if let Some((duties, _)) = self.duties.filter(|(_, at)| now < *at + LOOK) {
             return duties;
@@ -242,10 +246,10 @@ impl Core {
         duties
     }
 
-    /// Traffic could not reach a server: this node looks at it by itself.
+    /// Handles a failed connection to a server by checking it locally for a while.
     pub fn unreached(&mut self, id: TargetId, now: Duration) {
         let Some(target) = self.targets.get_mut(&id) else { return };
-        // Where the cluster says so already, traffic goes by it at once, and there is nothing to find out.
+        // If the verdict is already down, traffic follows it immediately and no check is needed.
         let news = target.state.is_up() && target.ruling().is_up() != Some(false);
         if self.quorum && news && !target.is_watched(now) {
             let mut out = Out::default();
@@ -254,7 +258,8 @@ impl Core {
         }
     }
 
-    /// What traffic of this node is to go by, where it goes by something else now, and why.
+    /// Returns the state that the server should change to on this node, with the check result that
+    /// justifies it, or `None` if unchanged.
     pub fn settle(
         &mut self,
         id: TargetId,
@@ -272,7 +277,7 @@ impl Core {
         to.filter(|to| *to != state).map(|to| (to, target.reason_for(to)))
     }
 
-    /// What the cluster has decided by now.
+    /// Applies the latest committed verdicts.
     pub fn adopt(&mut self, verdicts: &Verdicts, now: Duration) {
         let before = std::mem::replace(&mut self.known, verdicts.clone());
         let forgotten = before.iter().filter(|(id, _)| verdicts.get(*id).is_none()).map(|(id, _)| (id, None));
@@ -296,18 +301,18 @@ impl Core {
         }
     }
 
-    /// There is news of a server that is not plainly up.
+    /// Schedules a server for evaluation on the next tick.
     fn touch(&mut self, id: TargetId) {
         self.open.insert(id);
         self.touched.insert(id);
     }
 
-    /// Looks at what time brings: who is gone, and what is to be decided, at most `room` findings. `wall`: milliseconds since
-    /// 1970.
+    /// Expires unreachable peers and returns at most `room` verdicts to propose. `wall` is the time
+    /// in milliseconds since the Unix epoch.
     pub fn tick(&mut self, room: usize, wall: u64, now: Duration) -> Vec<Finding> {
         self.lose_peers(now);
         let mut findings = Vec::new();
-        // What was touched is looked at once; what time alone brings can wait a little.
+        // Servers with updates are evaluated immediately; timeouts can wait for the next sweep.
         let mut candidates = self.touched.take(NEWS);
         if now >= self.swept + if self.open.len() > SWEPT { HURRY } else { SWEEP } {
             self.swept = now;

@@ -1,11 +1,12 @@
-//! Who checks which server: rendezvous hashing. Every node ranks all nodes for a server in the same order, and the first that
-//! is fit checks it; when a node comes or goes, only what it checks moves. Pure.
+//! Assigns servers to probers by rendezvous hashing. All nodes compute the same ranking for a
+//! server, and the first node that trusts its own checks probes it. When a node joins or leaves,
+//! only its own servers move. No I/O.
 
 use crate::state::{NodeId, TargetId};
 use std::cmp::Reverse;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// The nodes in the order in which they check a server.
+/// Sorts `nodes` by their priority as prober of `target`.
 pub fn order(target: TargetId, nodes: impl IntoIterator<Item = NodeId>) -> Vec<NodeId> {
     let mut nodes: Vec<_> = nodes.into_iter().collect();
     nodes.sort_by_key(|node| Reverse((weight(target, *node), *node)));
@@ -20,31 +21,32 @@ fn weight(target: TargetId, node: NodeId) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// The nodes that have to do with a server, as one node sees them now.
+/// The nodes that can check one server, from this node's point of view.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Circle {
-    /// This node.
+    /// This node's ID.
     pub me: NodeId,
-    /// The nodes that know the server and are heard, this one included, in order.
+    /// Reachable nodes that have the server, including this one, in priority order.
     pub all: Vec<NodeId>,
-    /// The node that checks it.
+    /// Node responsible for checking the server.
     pub prober: NodeId,
-    /// A majority of the cluster is reached: what this node finds can be agreed upon.
+    /// Whether a verdict on the server can be committed, which requires a quorum.
     pub quorum: bool,
 }
 
 impl Circle {
-    /// This node checks the server.
+    /// Returns whether this node is the prober.
     pub fn probes(&self) -> bool {
         self.prober == self.me
     }
 
-    /// The others, in order.
+    /// Iterates over the other nodes in priority order.
     pub fn others(&self) -> impl Iterator<Item = NodeId> {
         self.all.iter().copied().filter(|node| *node != self.me)
     }
 
-    /// How many others come before this node, the one that checks first of all.
+    /// Returns 0 for the prober, and otherwise the number of nodes ranked before this one, at
+    /// least 1.
     pub fn rank(&self) -> u32 {
         if self.probes() {
             return 0;
@@ -71,7 +73,7 @@ mod tests {
     }
 
     proptest! {
-        /// When a node goes, the others keep what they have.
+        /// Removing a node leaves the relative order of the others unchanged.
         #[test]
         fn only_what_the_lost_one_had_moves(target: u128, nodes in prop::collection::btree_set(any::<u64>(), 2..7)) {
             let before = order(TargetId(target), nodes.iter().copied().map(NodeId));

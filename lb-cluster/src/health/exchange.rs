@@ -1,4 +1,4 @@
-//! What talks to the other nodes, and has findings decided. On the cluster's thread.
+//! Exchanges health messages with peers and proposes verdicts. Runs on the cluster thread.
 
 use super::policy::{Census, Health};
 use crate::cluster::View;
@@ -14,25 +14,25 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
-/// How often it is looked what time brings, if nothing wakes it before: while servers are not plainly up, and else.
+/// Tick interval while any server is unsettled, and (below) while all are up.
 const TICK: Duration = Duration::from_millis(20);
 const CALM: Duration = Duration::from_millis(200);
-/// How soon a node is asked again that was not reached.
+/// Delay before retrying an unreachable peer.
 const GREETING: Duration = Duration::from_millis(250);
-/// Raft vouches for the presence of a node that it has heard within this time.
+/// A peer with Raft contact within this time counts as alive.
 const LATELY: Duration = Duration::from_millis(300);
-/// How long news wait for more: at first, and as long as there are more all the time.
+/// Minimum batching delay for updates, and the send interval under continuous updates.
 const TOGETHER: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(20));
-/// How long an answer may take.
+/// Timeout for a peer's response.
 const LIMIT: Duration = Duration::from_millis(500);
-/// Without a majority for so long, each node checks for itself. A change of leaders is not as long.
+/// Time without a quorum after which each node runs all checks itself. Longer than a leader change.
 const LONELY: Duration = Duration::from_secs(1);
-/// Findings that one entry of the log carries: well within what it may.
+/// Maximum number of verdicts per log entry, well within the entry size limit.
 const FINDINGS: usize = 150;
 
 type Proposal = Pin<Box<dyn Future<Output = Result<Outcome, String>> + Send>>;
 
-/// Shares health until it is dropped.
+/// Runs shared health checking until the future is dropped.
 pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: watch::Receiver<Option<View>>) {
     if !health.is_enabled() {
         return;
@@ -58,7 +58,7 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
                 counts.health.commits.observe(begun.map_or(Duration::ZERO, since));
                 match outcome {
                     Ok(Outcome::Done) => {}
-                    // That there is no room is told by who sees it.
+                    // The node that notices a full verdict table logs its own warning.
                     Ok(Outcome::Refused(why)) => tracing::debug!("cluster: {why}"),
                     Err(error) => {
                         counts.health.uncommitted.inc();
@@ -109,7 +109,7 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
         if let Some(verdicts) = &verdicts {
             revision = Some(verdicts.revision());
         }
-        // The log has one entry of findings at a time: what is found meanwhile goes together into the next.
+        // Only one proposal is in flight; verdicts reached meanwhile are batched into the next.
         let room = if proposal.is_none() { FINDINGS } else { 0 };
         let findings = health.tick(census, verdicts.as_ref(), room);
         tick.pace(if health.is_calm() { CALM } else { TICK });
@@ -119,13 +119,13 @@ pub async fn run(node: Arc<Node>, health: Health, counts: Arc<Counts>, view: wat
     }
 }
 
-/// Has findings decided.
+/// Returns a future that commits `findings` through Raft.
 fn propose(node: &Arc<Node>, findings: Vec<Finding>) -> Proposal {
     let node = Arc::clone(node);
     async move { node.propose(Decision::Health(findings)).await.map_err(|error| error.to_string()) }.boxed()
 }
 
-/// Talks to one node: at once where there is news, and now and then to say that this one is there.
+/// Sends updates to one peer as they occur, and keepalives in between.
 async fn talk(mut line: Line, health: Health) {
     let to = line.to();
     let mut stirred = health.stirred();
@@ -140,7 +140,8 @@ async fn talk(mut line: Line, health: Health) {
                 sleep(GREETING).await;
             }
         }
-        // A node that hears the other needs no greeting of its own: one of the two greets, the other listens.
+        // A keepalive from the peer makes ours unnecessary, so only one node of each pair sends
+        // them.
         while !health.has_news(to) {
             let silence = health.silence(to).min(since(sent));
             let left = health.patience(to).saturating_sub(silence);
@@ -153,7 +154,7 @@ async fn talk(mut line: Line, health: Health) {
                 Ok(()) = stirred.changed() => {}
             }
         }
-        // News of one moment travel together.
+        // Wait briefly so that simultaneous updates share a frame.
         if health.has_news(to) {
             sleep(TOGETHER.1.saturating_sub(since(sent)).max(TOGETHER.0)).await;
         }

@@ -1,15 +1,16 @@
-//! Servers that turn too often: pure.
+//! Detects servers that flap between up and down. No I/O.
 
 use crate::state::Ruling;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-/// So many turns ...
+/// Number of up/down transitions within the window that counts as flapping.
 const TURNS: usize = 4;
-/// ... within so many intervals are too many, and so many without a bad result make it well again.
+/// Length of the flap window in check intervals. A held server must also pass this long to be
+/// released.
 const INTERVALS: u32 = 10;
 
-/// When a server turned, by what was agreed of it.
+/// Recent transitions of one server's committed verdict.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Flips {
     up: Option<bool>,
@@ -17,7 +18,7 @@ pub struct Flips {
 }
 
 impl Flips {
-    /// Takes note of what is now agreed. That nodes see it differently is no turn.
+    /// Records a committed ruling. A dispute does not count as a transition.
     pub fn note(&mut self, ruling: Ruling, now: Duration) {
         let Some(up) = ruling.is_up() else { return };
         if self.up.replace(up).unwrap_or(true) != up {
@@ -28,7 +29,7 @@ impl Flips {
         }
     }
 
-    /// To agree on this now would be one turn too many.
+    /// Returns whether committing `ruling` would reach the flapping threshold.
     pub fn too_many(&self, ruling: Ruling, inter: Duration, now: Duration) -> bool {
         let turns = ruling.is_up().is_some_and(|up| self.up.unwrap_or(true) != up);
         let window = inter * INTERVALS;
@@ -36,7 +37,7 @@ impl Flips {
         turns && lately + 1 >= TURNS
     }
 
-    /// A held server was well for long enough to be let go.
+    /// Returns whether a held-down server has passed its checks for long enough to be released.
     pub fn is_over(well_since: Option<Duration>, inter: Duration, now: Duration) -> bool {
         well_since.is_some_and(|since| since + inter * INTERVALS <= now)
     }

@@ -1,12 +1,15 @@
-//! Health that all nodes share. Each server is checked by one of them; that it is down is agreed upon once others have looked,
-//! too; and whoever sees it otherwise by itself goes by that.
+//! Shared health checks. One node, the prober, checks each server. A server is declared down only
+//! after other nodes have confirmed the failure, and a node whose own checks disagree uses its own
+//! result.
 //!
-//! - [`duty`]: who checks what.
-//! - [`view`]: what nodes tell each other, and what a majority of views means.
-//! - [`target`]: one server, as one node sees it.
-//! - [`flips`], [`trust`]: servers that turn too often; nodes that lose too much at once. [`turns`]: none waits for all others.
-//! - [`core`]: all of it for one node. Up to here everything is pure.
-//! - [`policy`]: what the engine asks, on its control thread. [`exchange`]: what talks to the others, on the cluster's.
+//! - [`duty`]: assignment of servers to probers.
+//! - [`view`]: messages between nodes, and vote counting.
+//! - [`target`]: state of one server on one node.
+//! - [`flips`]: flap detection. [`trust`]: detection of a node that loses many servers at once.
+//!   [`turns`]: fair iteration over servers.
+//! - [`core`]: state of all servers on one node. This and the modules above perform no I/O.
+//! - [`policy`]: interface to the engine, on its control thread. [`exchange`]: communication with
+//!   peers, on the cluster thread.
 
 mod core;
 mod duty;

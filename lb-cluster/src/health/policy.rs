@@ -1,4 +1,5 @@
-//! What the engine asks of shared health. Its control thread and the cluster's thread meet here, under a lock that no traffic takes.
+//! Interface between the engine and shared health. The control thread and the cluster thread share
+//! its state under a lock that traffic threads never take.
 
 mod probes;
 mod shown;
@@ -18,10 +19,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::watch;
 
-/// How often it is told that there is no room for verdicts.
+/// Minimum interval between warnings that the verdict table is full.
 const FULL: Duration = Duration::from_secs(60);
 
-/// Shared health of one node; clones are the same.
+/// Shared handle to one node's shared health state.
 #[derive(Clone)]
 pub struct Health(Arc<Inner>);
 
@@ -29,7 +30,7 @@ struct Inner {
     enabled: bool,
     origin: Instant,
     inside: Mutex<Inside>,
-    /// Counts what may have to be told or decided.
+    /// Incremented whenever there may be messages to send or verdicts to propose.
     stirred: watch::Sender<u64>,
     events: Events,
     counts: Arc<Counts>,
@@ -38,28 +39,28 @@ struct Inner {
 struct Inside {
     core: Core,
     servers: HashMap<TargetId, Weak<Server>>,
-    /// By the servers' uid.
+    /// Target IDs by server UID.
     ids: HashMap<usize, TargetId>,
     crowded: bool,
-    /// Until when it is not told again that there is no room for verdicts.
+    /// Time until which the warning about a full verdict table is suppressed.
     full: Option<Duration>,
 }
 
-/// What Raft says of the cluster.
+/// The parts of the Raft status that shared health needs.
 #[derive(Clone, Debug)]
 pub struct Census {
-    /// This node.
+    /// This node's ID.
     pub me: NodeId,
-    /// The others that carry traffic.
+    /// The other non-witness voters.
     pub others: Vec<NodeId>,
-    /// A majority is reached.
+    /// Whether the cluster has a quorum.
     pub quorum: bool,
-    /// This node leads.
+    /// Whether this node is the leader.
     pub leads: bool,
 }
 
 impl Health {
-    /// Shared health, or none.
+    /// Creates the shared health state. If `enabled` is false, this node runs all checks itself.
     pub fn new(enabled: bool, events: Events, counts: Arc<Counts>) -> Self {
         let inside = Inside {
             core: Core::new(NodeId(0)),
@@ -78,7 +79,7 @@ impl Health {
         }))
     }
 
-    /// Health is shared on this node.
+    /// Returns whether shared health is enabled on this node.
     pub fn is_enabled(&self) -> bool {
         self.0.enabled
     }
@@ -91,13 +92,13 @@ impl Health {
         self.0.inside.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Tells when there may be something to tell or to decide.
+    /// Subscribes to the signal that there may be messages to send or verdicts to propose.
     pub(super) fn stirred(&self) -> watch::Receiver<u64> {
         self.0.stirred.subscribe()
     }
 
-    /// Takes in what Raft says, and what it has decided where that is new. What this node would have it decide comes back.
-    /// At most `room` findings.
+    /// Applies the Raft status and any new committed verdicts, and returns at most `room` verdicts
+    /// to propose.
     pub(super) fn tick(&self, census: Census, verdicts: Option<&Verdicts>, room: usize) -> Vec<Finding> {
         let now = self.now();
         let mut inside = self.lock();
@@ -121,12 +122,12 @@ impl Health {
         findings
     }
 
-    /// Every server is plainly up.
+    /// Returns whether all servers are up with no failure pending.
     pub(super) fn is_calm(&self) -> bool {
         self.lock().core.is_calm()
     }
 
-    /// Passes on what the core has put out.
+    /// Dispatches the core's pending wake-ups, events and work signal.
     fn pass_on(&self, inside: &mut Inside) {
         for (id, wake) in std::mem::take(&mut inside.core.wakes) {
             let server = inside.servers.get(&id).and_then(Weak::upgrade);
@@ -142,7 +143,7 @@ impl Health {
         }
     }
 
-    /// What a node says, or answers.
+    /// Processes a request or response from a peer.
     pub(crate) fn hear(&self, frame: Frame) {
         let now = self.now();
         let mut inside = self.lock();
@@ -150,42 +151,43 @@ impl Health {
         self.pass_on(&mut inside);
     }
 
-    /// What a node is answered that has said something.
+    /// Builds the response to a peer's request.
     pub(crate) fn answer(&self, to: NodeId) -> Frame {
         self.lock().core.greeting(to)
     }
 
-    /// What a node is to be told now.
+    /// Builds the next request for a peer.
     pub(super) fn frame(&self, to: NodeId) -> Frame {
         self.lock().core.frame(to)
     }
 
-    /// There is something to tell it.
+    /// Returns whether updates are pending for a peer.
     pub(super) fn has_news(&self, to: NodeId) -> bool {
         self.lock().core.has_news(to)
     }
 
-    /// How long ago a node was heard.
+    /// Returns the time since the last frame from `node`.
     pub(super) fn silence(&self, node: NodeId) -> Duration {
         let now = self.now();
         self.lock().core.heard(node).map_or(Duration::MAX, |heard| now.saturating_sub(heard))
     }
 
-    /// How long a silent node is waited for: of two nodes, the one with the lower id greets first.
+    /// Returns the idle time after which to send `node` a keepalive. Of two nodes, the one with the
+    /// lower ID sends first.
     pub(super) fn patience(&self, node: NodeId) -> Duration {
         let now = self.now();
         let inside = self.lock();
         inside.core.patience(node, now).mul_f64(if inside.core.me() < node { 1.0 } else { 1.5 })
     }
 
-    /// Raft has heard these nodes lately.
+    /// Records recent Raft contact with `nodes`.
     pub(super) fn vouch(&self, nodes: impl IntoIterator<Item = NodeId>) {
         let now = self.now();
         let mut inside = self.lock();
         nodes.into_iter().for_each(|node| inside.core.vouch(node, now));
     }
 
-    /// A node was not reached.
+    /// Requeues a frame that could not be delivered.
     pub(super) fn returned(&self, to: NodeId, frame: Frame) {
         self.lock().core.returned(to, frame);
     }

@@ -1,5 +1,6 @@
-//! A server, as one node sees it together with the others. Pure: results, notes of others and what the cluster decided go in;
-//! what traffic goes by, whom to ask, and what to propose come out.
+//! State machine for one server on one node. Inputs are local check results, peer reports and
+//! committed verdicts; outputs are the local server state, confirmation requests and proposals. No
+//! I/O.
 
 mod jury;
 
@@ -11,28 +12,28 @@ use lb_core::check::Wake;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Nodes that are asked whether they see the same.
+/// Number of peers initially requested to confirm a failure.
 const CONFIRMERS: usize = 2;
-/// What is waited for beyond some intervals: checks take their time.
+/// Extra time added to timeouts measured in check intervals, to allow for the checks' duration.
 const GRACE: Duration = Duration::from_secs(2);
 
-/// What follows from what a node has heard: for others, and for its own checks.
+/// Messages and wake-ups produced by one state machine step.
 #[derive(Debug, Default)]
 pub struct Out {
-    /// To one node, or to all.
+    /// Messages to send, each to one peer or (`None`) to all.
     pub notes: Vec<(Option<NodeId>, Note)>,
-    /// What the tasks of checks are asked for.
+    /// Wake-ups for the engine's check tasks.
     pub wakes: Vec<(TargetId, Wake)>,
 }
 
-/// What this node has found by itself, as long as it checks the server.
+/// Latest local check result, kept while this node checks the server.
 #[derive(Clone, Debug)]
 struct Own {
     view: View,
     round: u32,
 }
 
-/// What another node has said.
+/// Latest check result reported by a peer.
 #[derive(Clone, Debug)]
 struct Heard {
     view: View,
@@ -40,60 +41,61 @@ struct Heard {
     at: Duration,
 }
 
-/// A server that fails here and is up for all.
+/// Confirmation state of a server that fails locally while its verdict is up.
 #[derive(Clone, Debug)]
 struct Case {
-    /// When it failed first.
+    /// Time of the first failed check.
     since: Duration,
-    /// The round in which others were asked when it did.
+    /// Confirmation round started by the first failed check.
     doubt: u32,
-    /// The round in which they were asked for their word, and when.
+    /// Confirmation round started when the server reached `fall`, and its start time.
     raised: Option<(u32, Duration)>,
-    /// The nodes that were asked in the latest round.
+    /// Peers queried in the latest round.
     asked: BTreeSet<NodeId>,
-    /// All nodes that know the server were asked.
+    /// Whether confirmation has been widened to all peers that have the server.
     whole: bool,
 }
 
-/// A server, as this node sees it together with the others.
+/// Health state of one server, combining local results, peer reports and the committed verdict.
 #[derive(Clone, Debug)]
 pub struct Target {
     id: TargetId,
-    /// `BACKEND/SERVER`.
+    /// Name in the form `BACKEND/SERVER`.
     pub name: String,
-    /// Time between checks.
+    /// Check interval.
     inter: Duration,
-    /// What traffic goes by on this node.
+    /// State that this node uses for load balancing.
     pub state: Standing,
-    /// The latest round that is known here.
+    /// Highest confirmation round seen so far.
     round: u32,
-    /// The one that was, when the check began that is made now.
+    /// Value of `round` when the current local check started.
     began: u32,
     own: Option<Own>,
     heard: BTreeMap<NodeId, Heard>,
-    /// Until when it is checked here because somebody asked.
+    /// Deadline until which this node checks the server even though it is not the prober.
     doubted: Duration,
     case: Option<Case>,
     ruling: Ruling,
-    /// Since when.
+    /// Time at which the current ruling was applied.
     since: Duration,
     found: Found,
-    /// What the cluster has said is not yet what traffic goes by.
+    /// Whether the committed ruling has yet to be applied to the local server state.
     owed: bool,
     flips: Flips,
-    /// Since when all own checks have passed.
+    /// Start of the current run of passing local checks.
     well_since: Option<Duration>,
     told: Option<(View, u32)>,
-    /// What this node has proposed last, and when.
+    /// Last ruling that this node proposed, and when.
     proposed: Option<(Ruling, Duration)>,
-    /// The server was well here when the others agreed that it is down, and still is.
+    /// Whether local checks have passed continuously since before the cluster declared the server
+    /// down.
     dissents: bool,
-    /// The nodes that were asked to look since the verdict.
+    /// Peers requested to check the server since the last verdict.
     consulted: BTreeSet<NodeId>,
 }
 
 impl Target {
-    /// A server of which the cluster says this, because of that.
+    /// Creates the state of a server from its current ruling and the check result behind it.
     pub fn new(
         id: TargetId,
         name: String,
@@ -125,48 +127,48 @@ impl Target {
         }
     }
 
-    /// What the cluster says of it.
+    /// Returns the committed ruling.
     pub fn ruling(&self) -> Ruling {
         self.ruling
     }
 
-    /// The interval of the server's checks.
+    /// Returns the check interval.
     pub fn inter(&self) -> Duration {
         self.inter
     }
 
-    /// Nothing is to be decided of it.
+    /// Returns whether the server is agreed to be up and is not failing locally.
     pub fn is_calm(&self) -> bool {
         self.ruling == Ruling::Up && self.case.is_none()
     }
 
-    /// Others are asked whether it is down.
+    /// Returns whether this node is waiting for peers to confirm that the server is down.
     pub fn is_asking(&self) -> bool {
         self.case.as_ref().is_some_and(|case| case.raised.is_some())
     }
 
-    /// This node sees it worse than the cluster says.
+    /// Returns whether the last local check failed although the ruling is not down.
     pub fn is_lost(&self) -> bool {
         self.ruling.is_up() != Some(false) && self.own.as_ref().is_some_and(|own| !own.view.good)
     }
 
-    /// What each node sees of it, as far as this one knows.
+    /// Iterates over the latest known check result of each node, including this one.
     pub fn views(&self, me: NodeId) -> impl Iterator<Item = (NodeId, &View)> {
         let own = self.own.iter().map(move |own| (me, &own.view));
         own.chain(self.heard.iter().map(|(node, heard)| (*node, &heard.view)))
     }
 
-    /// What was found that has this node's traffic take the server to be `standing`; for log lines.
+    /// Returns a check result that explains the local state `standing`, for log messages.
     pub fn reason_for(&self, standing: Standing) -> Found {
         self.seen(standing.is_up()).unwrap_or_else(|| self.found.clone())
     }
 
-    /// What was found that led to a verdict; for log lines.
+    /// Returns a check result that explains `ruling`, for log messages.
     pub fn reason_of(&self, ruling: Ruling) -> Found {
         self.seen(ruling.is_up() != Some(false)).unwrap_or_else(|| self.found.clone())
     }
 
-    /// What a node has found that sees the server well, or not well; this node's word comes first.
+    /// Returns a passing or failing check result according to `good`, preferring the local one.
     fn seen(&self, good: bool) -> Option<Found> {
         let own = self.own.as_ref().map(|own| &own.view);
         let agrees = |view: &&View| view.good == good;
@@ -174,30 +176,31 @@ impl Target {
         own.filter(agrees).or(heard).map(|view| view.found.clone())
     }
 
-    /// This node is to check it.
+    /// Returns whether this node should check the server itself.
     pub fn is_due(&self, circle: &Circle, doubts: bool, now: Duration) -> bool {
         if !circle.quorum || circle.probes() || now < self.doubted || doubts {
             return true;
         }
         match self.ruling.is_up() {
-            // Each goes by its own view, so each needs one.
+            // In a dispute every node uses its own result, so every node must check.
             None => true,
             Some(_) if self.ruling == Ruling::Held => false,
-            // A node that sees the server otherwise goes on looking.
+            // A node that disagrees with the ruling keeps checking.
             Some(up) => {
-                // A server that is said to be down may pass here, and not yet have passed often enough.
+                // A server ruled down may be passing locally without having reached `rise` yet.
                 let differs = |view: &View| view.standing.is_up() != up || view.good && !up;
                 self.state.is_up() != up || self.own.as_ref().is_some_and(|own| differs(&own.view))
             }
         }
     }
 
-    /// A check begins.
+    /// Records the confirmation round in which a local check starts.
     pub fn begin(&mut self) {
         self.began = self.round;
     }
 
-    /// What traffic goes by is told, and whether the count of results says that it is up: a command may have set both.
+    /// Updates the local state and the rise/fall status (`counts_up`). A runtime command may have
+    /// changed either.
     pub fn stands(&mut self, state: Standing, counts_up: bool) {
         self.state = state;
         self.owed &= self.ruling.is_up() != Some(state.is_up());
@@ -206,24 +209,25 @@ impl Target {
         }
     }
 
-    /// Somebody may not have heard what this node sees: it is told again.
+    /// Forces the next local result to be sent again, in case a peer missed it.
     pub fn repeat(&mut self) {
         self.told = None;
     }
 
-    /// What another node has found, where this one has not looked.
+    /// Returns a peer's passing result if the server is up and this node has no result of its own.
     pub fn hearsay(&self) -> Option<&Found> {
         let sure = |view: &&View| view.is_sure() == Some(true);
         let heard = self.heard.values().map(|heard| &heard.view).find(sure);
         heard.filter(|_| self.own.is_none() && self.ruling == Ruling::Up).map(|view| &view.found)
     }
 
-    /// This node does not check it (any more): what it saw is old soon.
+    /// Discards local results, which go stale once this node stops checking the server.
     pub fn leave(&mut self) {
         (self.own, self.case, self.well_since, self.told) = (None, None, None, None);
     }
 
-    /// A check has ended. True when the server was well before, for this node and for all.
+    /// Processes a local check result. Returns true if it is the first failure of a server that was
+    /// up both locally and by verdict.
     pub fn find(&mut self, view: View, circle: &Circle, now: Duration, out: &mut Out) -> bool {
         let lost = !view.good
             && self.ruling.is_up() == Some(true)
@@ -240,11 +244,12 @@ impl Target {
         lost
     }
 
-    /// Tells the others what this node sees, where that is new, or asked for, or where it matters.
+    /// Broadcasts the local result if it changed, belongs to a new round, or contradicts the
+    /// ruling.
     fn tell(&mut self, out: &mut Out) {
         let Some(Own { view, round }) = &self.own else { return };
         let known = self.told.as_ref().is_some_and(|(told, at)| view.repeats(told) && at >= round);
-        // A node that sees the server as all do need not repeat it.
+        // An unchanged result that matches the ruling need not be repeated.
         if known && self.ruling.is_up() == Some(view.standing.is_up()) {
             return;
         }
@@ -252,12 +257,14 @@ impl Target {
         out.notes.push((None, Note::View { target: self.id, round: *round, view: view.clone() }));
     }
 
-    /// Has others look, when checks begin to fail and once they have failed for good.
+    /// Requests confirmation from peers on the first failed check, and again when `fall` is
+    /// reached.
     fn suspect(&mut self, circle: &Circle, now: Duration, out: &mut Out) {
         let Some(Own { view, .. }) = &self.own else { return };
         let down = view.standing == Standing::Down;
         if view.good {
-            // On its way up after a command, it is no case.
+            // A passing check ends the suspicion, unless the server is still rising after a runtime
+            // command.
             self.case.take_if(|_| !down);
             return;
         }
@@ -281,35 +288,36 @@ impl Target {
         ask(self.id, self.round, case.asked.iter().copied(), out);
     }
 
-    /// Another node's checks fail: this one looks at once.
+    /// Handles a peer's confirmation request by checking the server immediately.
     pub fn doubt(&mut self, round: u32, now: Duration, out: &mut Out) {
         self.round = self.round.max(round);
         self.look_closely(now, out);
     }
 
-    /// Checks it for a while, beginning now.
+    /// Checks the server immediately and for the next three intervals.
     pub fn look_closely(&mut self, now: Duration, out: &mut Out) {
         self.doubted = now + self.inter * 3 + GRACE;
         out.wakes.push((self.id, Wake::Now));
     }
 
-    /// This node is asked to look, or looks because of what its traffic met, and has not done so for long.
+    /// Returns whether this node is temporarily checking the server after a peer's request or a
+    /// failed connection.
     pub fn is_watched(&self, now: Duration) -> bool {
         now < self.doubted
     }
 
-    /// What another node sees.
+    /// Records a peer's check result.
     pub fn hear(&mut self, from: NodeId, round: u32, view: View, now: Duration) {
         self.round = self.round.max(round);
         self.heard.insert(from, Heard { view, round, at: now });
     }
 
-    /// A node is not heard any more.
+    /// Discards the result of an unreachable peer. Returns true if that result was a failure.
     pub fn forget(&mut self, node: NodeId) -> bool {
         self.heard.remove(&node).is_some_and(|heard| !heard.view.good)
     }
 
-    /// The cluster says something else of it than before. How long it had been failing here, if it was.
+    /// Applies a changed ruling. Returns how long the server had been failing locally, if it was.
     pub fn adopt(
         &mut self,
         ruling: Ruling,
@@ -319,7 +327,7 @@ impl Target {
         out: &mut Out,
     ) -> Option<Duration> {
         self.flips.note(ruling, now);
-        // Of what is up the cluster keeps nothing.
+        // Up verdicts are not stored, so they carry no check result.
         let found = if found == Found::default() {
             self.seen(ruling.is_up() != Some(false)).unwrap_or_default()
         } else {
@@ -332,12 +340,12 @@ impl Target {
         self.dissents = ruling == Ruling::Down && self.well_since.is_some();
         match ruling.is_up() {
             Some(up) => {
-                // Nodes that agree need not be remembered; those that do not will go on saying so.
+                // Keep only dissenting reports; dissenting peers continue to send theirs.
                 self.heard.retain(|_, heard| heard.view.is_sure() == Some(!up));
                 let agrees = |own: &Own| own.view.standing.is_up() == up || !up && !own.view.good;
                 match &mut self.own {
                     Some(own) if !circle.probes() && agrees(own) => self.own = None,
-                    // The prober's own count may not have been so far.
+                    // The prober's own failure count may not have reached `fall` yet.
                     Some(own) if !up && !own.view.good => own.view.standing = Standing::Down,
                     _ => {}
                 }
@@ -349,7 +357,8 @@ impl Target {
         failing
     }
 
-    /// What traffic is to go by on this node; none: by what it does. `answered`: how long ago traffic had a good response.
+    /// Returns the state to use for load balancing, or `None` to keep the current one. `answered`
+    /// is the age of the last successful response to live traffic.
     pub fn resolve(&self, circle: &Circle, answered: Option<Duration>, now: Duration) -> Option<Standing> {
         let good = self.own.as_ref().is_some_and(|own| own.view.good);
         let own = self.own.as_ref().map(|own| own.view.standing);
@@ -357,24 +366,25 @@ impl Target {
             return own;
         }
         match (self.ruling, own) {
-            // Others are asked; what was before holds until they have answered.
+            // Keep the current state until the peers have confirmed the failure.
             (Ruling::Up | Ruling::Stopping, Some(Standing::Down)) => None,
             (Ruling::Up, Some(Standing::Stopping)) => None,
             (Ruling::Up, Some(Standing::Up)) => Some(Standing::Up),
-            // Commands may have set it otherwise since.
+            // Apply the ruling only once: a runtime command may have overridden it since.
             (Ruling::Up, None) => self.owed.then_some(Standing::Up),
             (Ruling::Stopping, _) => Some(Standing::Stopping),
             (Ruling::Down, Some(up)) if up.is_up() && good => {
                 (self.dissents || !circle.probes()).then_some(up)
             }
-            // The server has just served: this node looks by itself first.
+            // The server has just served traffic, so check it locally before marking it down.
             (Ruling::Down, None) if self.is_excused(answered, now) => None,
             (Ruling::Down | Ruling::Held, _) => Some(Standing::Down),
             (Ruling::Disputed, own) => own,
         }
     }
 
-    /// Traffic of this node had a good response within the last interval, so that it does not believe at once that it is down.
+    /// Returns whether a fresh down verdict should be verified locally first, because the server
+    /// served traffic within the last interval.
     pub fn is_excused(&self, answered: Option<Duration>, now: Duration) -> bool {
         self.ruling == Ruling::Down
             && self.own.is_none()

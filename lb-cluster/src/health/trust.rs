@@ -1,43 +1,45 @@
-//! Whether a node trusts what its own checks find: pure. One that loses more than half of what it checks at once is more likely
-//! to be cut off than to see so many servers die.
+//! Tracks whether a node trusts its own checks. If more than half of the servers it probes fail at
+//! once, the node is more likely partitioned than the servers dead. No I/O.
 
 use crate::state::TargetId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// A single lost server proves nothing.
+/// Minimum number of failed servers that can trigger distrust; a single failure proves nothing.
 const LEAST: usize = 2;
-/// How many of its longest intervals a node distrusts itself at least.
+/// Minimum duration of distrust, in check intervals of the server that triggered it.
 const INTERVALS: u32 = 3;
 
-/// What this node lost lately.
+/// Recent check failures on this node, and the resulting trust state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Trust {
-    /// Until when a loss counts: one interval of its server.
+    /// Expiry of each recent failure, one check interval after it occurred.
     losses: BTreeMap<TargetId, Duration>,
     distrust: Option<Distrust>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Distrust {
-    /// The distrust ends no sooner.
+    /// Earliest time at which the distrust can end.
     until: Duration,
-    /// Why it is.
+    /// Servers whose failures caused or followed the distrust.
     lost: BTreeSet<TargetId>,
 }
 
 impl Trust {
-    /// This node trusts itself.
+    /// Returns whether this node trusts its own checks.
     pub fn holds(&self) -> bool {
         self.distrust.is_none()
     }
 
-    /// A server of which this node lost sight when it began to distrust itself: it goes on looking.
+    /// Returns whether `target` contributed to the current distrust. This node keeps checking such
+    /// servers.
     pub fn doubts(&self, target: TargetId) -> bool {
         self.distrust.as_ref().is_some_and(|distrust| distrust.lost.contains(&target))
     }
 
-    /// A server that is checked by this node, one of `duties`, was well and now is not. True when that makes it distrust itself.
+    /// Records the failure of one of the `duties` servers that this node probes. Returns true if
+    /// distrust begins.
     pub fn lose(&mut self, target: TargetId, inter: Duration, duties: usize, now: Duration) -> bool {
         self.losses.retain(|_, until| *until > now);
         self.losses.insert(target, now + inter);
@@ -55,7 +57,8 @@ impl Trust {
         begins
     }
 
-    /// Looks again: `lost` says whether this node still sees a server worse than the others do. True when it trusts itself again.
+    /// Re-evaluates the distrust and returns true if it ends. `lost` reports whether a server still
+    /// fails locally without being ruled down.
     pub fn look(&mut self, lost: impl Fn(TargetId) -> bool, now: Duration) -> bool {
         let Some(distrust) = self.distrust.as_mut().filter(|distrust| distrust.until <= now) else {
             return false;
@@ -87,7 +90,7 @@ mod tests {
         assert!(!trust.lose(TargetId(2), INTER, 3, at(2500)), "the first is forgotten");
         assert!(trust.lose(TargetId(3), INTER, 3, at(3000)));
         assert!(!trust.holds() && trust.doubts(TargetId(2)) && !trust.doubts(TargetId(1)));
-        // The distrust goes on until half of them are seen again.
+        // Distrust lasts until half of the failed servers have recovered.
         assert!(!trust.look(|_| false, at(4000)), "not so soon");
         assert!(!trust.look(|_| true, at(9000)));
         assert!(trust.look(|target| target == TargetId(2), at(9001)));

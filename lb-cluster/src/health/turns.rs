@@ -1,9 +1,10 @@
-//! Servers that are looked at in turn: pure. However many there are, one look takes a bounded time, and none is passed over.
+//! Round-robin iteration over a set of servers, with bounded work per call and no starvation. No
+//! I/O.
 
 use crate::state::TargetId;
 use std::collections::BTreeSet;
 
-/// A set with a place up to which it has been looked at.
+/// Set of servers with a round-robin cursor.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Turns {
     all: BTreeSet<TargetId>,
@@ -11,22 +12,22 @@ pub struct Turns {
 }
 
 impl Turns {
-    /// Adds one.
+    /// Adds a server to the set.
     pub fn insert(&mut self, id: TargetId) {
         self.all.insert(id);
     }
 
-    /// Removes one.
+    /// Removes a server from the set.
     pub fn remove(&mut self, id: TargetId) {
         self.all.remove(&id);
     }
 
-    /// How many there are.
+    /// Returns the number of servers in the set.
     pub fn len(&self) -> usize {
         self.all.len()
     }
 
-    /// The next ones, at most so many; they stay.
+    /// Returns up to `count` servers after the cursor and advances it, leaving them in the set.
     pub fn next(&mut self, count: usize) -> Vec<TargetId> {
         let mut next: Vec<_> = self.all.range(self.from..).take(count).copied().collect();
         let rest = count - next.len();
@@ -37,7 +38,7 @@ impl Turns {
         next
     }
 
-    /// The next ones, at most so many, which are removed.
+    /// Removes and returns up to `count` servers after the cursor.
     pub fn take(&mut self, count: usize) -> Vec<TargetId> {
         let taken = self.next(count);
         taken.iter().for_each(|id| self.remove(*id));

@@ -1,26 +1,26 @@
-//! What nodes tell each other of servers, and what a majority of them makes of it. Pure.
+//! Health messages between nodes, and the vote counting that turns them into a ruling. No I/O.
 
 use crate::state::{Found, NodeId, Ruling, TargetId};
 use serde::{Deserialize, Serialize};
 
-/// What a node's own checks have led to, by `rise` and `fall`.
+/// Server state derived from one node's checks by `rise` and `fall`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Standing {
     /// The server is up.
     Up,
-    /// The server is up and wants no new sessions.
+    /// The server is up but accepts no new sessions.
     Stopping,
     /// The server is down.
     Down,
 }
 
 impl Standing {
-    /// The server serves somebody.
+    /// Returns whether the server is up or stopping.
     pub fn is_up(self) -> bool {
         self != Self::Down
     }
 
-    /// What all nodes are told where this is what they agree on.
+    /// Returns the ruling that corresponds to this state.
     pub fn ruling(self) -> Ruling {
         match self {
             Self::Up => Ruling::Up,
@@ -30,19 +30,19 @@ impl Standing {
     }
 }
 
-/// What one node sees of a server.
+/// One node's latest check result for a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct View {
-    /// The last check passed.
+    /// Whether the last check passed.
     pub good: bool,
-    /// What the node's checks have led to.
+    /// Server state after applying `rise` and `fall`.
     pub standing: Standing,
-    /// What the last one found.
+    /// Details of the last check.
     pub found: Found,
 }
 
 impl View {
-    /// Up or down, where the last check agrees with those before.
+    /// Returns whether the server is up, or `None` if the last check contradicts its state.
     pub fn is_sure(&self) -> Option<bool> {
         match (self.good, self.standing.is_up()) {
             (true, true) => Some(true),
@@ -51,36 +51,38 @@ impl View {
         }
     }
 
-    /// The view says what was told already, whatever time the check took.
+    /// Returns whether this result equals `told` in state, status and code, ignoring the check's
+    /// duration.
     pub fn repeats(&self, told: &Self) -> bool {
         (self.good, self.standing) == (told.good, told.standing)
             && (self.found.status, self.found.code) == (told.found.status, told.found.code)
     }
 }
 
-/// News that nodes tell each other about a server.
+/// Message between nodes about one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
-    /// The sender's checks fail: the receiver is to look at once. Rounds number such questions, and only rise.
+    /// Confirmation request: the sender's checks are failing and the receiver should check
+    /// immediately.
     Doubt {
-        /// The server.
+        /// Server to check.
         target: TargetId,
-        /// The round.
+        /// Monotonically increasing number of the confirmation round.
         round: u32,
     },
-    /// What the sender sees.
+    /// The sender's latest check result.
     View {
-        /// The server.
+        /// Server that was checked.
         target: TargetId,
-        /// The round that was the latest known to the sender when its check began.
+        /// Highest confirmation round that the sender had seen when its check started.
         round: u32,
-        /// The sender's view.
+        /// Result of the check.
         view: View,
     },
 }
 
 impl Note {
-    /// The server that a note is about.
+    /// Returns the server that the message concerns.
     pub fn target(&self) -> TargetId {
         match self {
             Self::Doubt { target, .. } | Self::View { target, .. } => *target,
@@ -88,31 +90,31 @@ impl Note {
     }
 }
 
-/// What goes from one node to another in one piece.
+/// Shared health request or response between two nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Frame {
-    /// The sender.
+    /// ID of the sender.
     pub from: NodeId,
-    /// The sender trusts what its own checks find.
+    /// Whether the sender trusts its own checks.
     pub fit: bool,
-    /// A digest of all servers that it checks or would check ...
+    /// Digest of the set of servers registered on the sender.
     pub digest: u64,
-    /// ... and they themselves, where the receiver has asked.
+    /// Servers registered on the sender, included only on request.
     pub targets: Option<Vec<TargetId>>,
-    /// The receiver is asked for its own.
+    /// Whether the sender requests the receiver's server list.
     pub asks: bool,
-    /// News.
+    /// Check results and confirmation requests.
     pub notes: Vec<Note>,
 }
 
-/// What so many good and bad views mean, while so many have not come; none: it is too early to tell. `whole`: everyone who
-/// could be asked has been.
+/// Derives a ruling from the numbers of passing, failing and outstanding results, or returns `None`
+/// if it is too early. `whole` means that all peers have been queried.
 pub fn tally(good: usize, bad: usize, pending: usize, whole: bool) -> Option<Ruling> {
     match (good, bad, pending) {
         (0, 0, _) => None,
-        // A single good view is enough to know that there is no agreement.
+        // One passing result is enough to rule out unanimity.
         (1.., 1.., _) if !whole => Some(Ruling::Disputed),
-        // Whatever those will say who have not yet.
+        // The outstanding results cannot produce a majority of failures.
         (1.., 1.., pending) if bad + pending <= good => Some(Ruling::Disputed),
         (good, bad, 1..) if bad > good + pending && good > 0 => Some(Ruling::Down),
         (_, _, 1..) => None,

@@ -1,14 +1,15 @@
-//! Verdicts on servers that no node names any more.
+//! Garbage collection of verdicts on servers that no node has any more.
 
 use super::{Core, SWEPT};
 use crate::state::{Finding, Ruling, TargetId, Verdict};
 use std::time::Duration;
 
-/// What nobody names is forgotten after this.
+/// Time after which a verdict on a server that no node has is deleted.
 const ORPHANED: Duration = Duration::from_secs(60);
 
 impl Core {
-    /// Verdicts on servers that no node names: the leader has them forgotten, at most `room`. It looks at some at a time.
+    /// On the leader, scans one batch of verdicts and returns at most `room` proposals that delete
+    /// orphaned ones.
     pub(super) fn forgotten(&mut self, room: usize, wall: u64, now: Duration) -> Vec<Finding> {
         if !self.leads || !self.quorum {
             self.orphans.clear();

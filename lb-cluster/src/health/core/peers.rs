@@ -1,4 +1,4 @@
-//! What one node knows of the others, what it has to tell them, and what it hears.
+//! Per-peer state of shared health: liveness, server lists and queued messages.
 
 use super::{Core, MAX_TARGETS, digest};
 use crate::health::target::{Out, Target};
@@ -8,30 +8,30 @@ use lb_core::check::Wake;
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// A node that was not heard for so long checks nothing.
+/// Time without contact after which a peer is no longer eligible as a prober.
 const PRESENCE: Duration = Duration::from_millis(1000);
-/// A node that Raft hears may be silent here for as long as this.
+/// Maximum time for which Raft contact can substitute for health messages from a peer.
 const SILENCE: Duration = Duration::from_millis(3000);
-/// Most news that wait for a node. Older ones are dropped.
+/// Maximum number of messages queued per peer. The oldest are dropped first.
 const MAX_NOTES: usize = 65_536;
-/// Most news in one piece.
+/// Maximum number of messages per frame.
 const NOTES_PER_FRAME: usize = 4096;
 
-/// Another node.
+/// Shared health state kept for one peer.
 #[derive(Debug, Default)]
 pub(super) struct Peer {
     heard: Option<Duration>,
-    /// When Raft last heard the node.
+    /// Time of the last Raft contact with the peer.
     alive: Duration,
-    /// This node's trust in its checks and the digest of its servers, as the other was told them last.
+    /// This node's trust flag and server digest as last sent to the peer.
     told: Option<(bool, u64)>,
     pub(super) fit: bool,
-    /// Of the servers that it has now ...
+    /// Digest of the peer's current server list, as it last reported.
     digest: u64,
-    /// ... and of those that are known here.
+    /// Digest of `targets`, the local copy of the peer's server list.
     known: u64,
     pub(super) targets: BTreeSet<TargetId>,
-    /// The node asked for this one's servers.
+    /// Whether the peer has requested this node's server list.
     asks: bool,
     outbox: VecDeque<Note>,
 }
@@ -43,8 +43,8 @@ impl Peer {
 }
 
 impl Core {
-    /// What Raft says of the cluster: who this node is, the others that carry traffic, whether a majority is reached, and
-    /// whether this node leads.
+    /// Updates this node's ID, its non-witness peers, and the quorum and leader flags from the Raft
+    /// status.
     pub fn enter(&mut self, me: NodeId, others: impl IntoIterator<Item = NodeId>, quorum: bool, leads: bool) {
         (self.me, self.quorum, self.leads) = (me, quorum, leads);
         let others: BTreeSet<_> = others.into_iter().collect();
@@ -58,7 +58,7 @@ impl Core {
         }
     }
 
-    /// Nodes that are not heard any more.
+    /// Discards the results of peers that have timed out.
     pub(super) fn lose_peers(&mut self, now: Duration) {
         let gone: Vec<_> = self
             .peers
@@ -72,7 +72,8 @@ impl Core {
         gone.into_iter().for_each(|node| self.forget(node));
     }
 
-    /// A node is gone: what it was about to find, others look for.
+    /// Discards a lost peer's results and immediately rechecks the servers that it found failing or
+    /// that are not ruled up.
     pub(super) fn forget(&mut self, node: NodeId) {
         for (id, target) in &mut self.targets {
             if target.forget(node) || target.ruling() != Ruling::Up {
@@ -96,31 +97,33 @@ impl Core {
         }
     }
 
-    /// Raft has heard a node: it is there, whatever it has to say.
+    /// Records Raft contact with `node`, which shows that it is alive.
     pub fn vouch(&mut self, node: NodeId, now: Duration) {
         if let Some(peer) = self.peers.get_mut(&node) {
             peer.alive = now;
         }
     }
 
-    /// How long a node may be silent before it is greeted: longer where Raft vouches for it.
+    /// Returns the idle time after which to send `node` a keepalive. It is longer while Raft has
+    /// contact with the node.
     pub fn patience(&self, node: NodeId, now: Duration) -> Duration {
         let is_vouched_for = self.peers.get(&node).is_some_and(|peer| now < peer.alive + PRESENCE / 2);
         if is_vouched_for { PRESENCE } else { PRESENCE * 9 / 20 }
     }
 
-    /// When a node was last heard.
+    /// Returns the time of the last frame from `node`.
     pub fn heard(&self, node: NodeId) -> Option<Duration> {
         self.peers.get(&node)?.heard
     }
 
-    /// There is something to tell a node.
+    /// Returns whether updates are pending for a peer.
     pub fn has_news(&self, to: NodeId) -> bool {
         let own = Some((self.trust.holds(), self.digest));
         self.peers.get(&to).is_some_and(|peer| !peer.outbox.is_empty() || peer.told != own)
     }
 
-    /// What is to be told to a node now: servers or news, since both might be too much for one piece.
+    /// Builds the next request for a peer. It carries either the server list or queued messages,
+    /// since both could exceed the frame size.
     pub fn frame(&mut self, to: NodeId) -> Frame {
         let mut frame = self.greeting(to);
         if let Some(peer) = self.peers.get_mut(&to).filter(|_| frame.targets.is_none()) {
@@ -130,7 +133,7 @@ impl Core {
         frame
     }
 
-    /// A node was not reached: it is told later.
+    /// Requeues the content of a frame that could not be delivered.
     pub fn returned(&mut self, to: NodeId, frame: Frame) {
         if let Some(peer) = self.peers.get_mut(&to) {
             let room = MAX_NOTES.saturating_sub(peer.outbox.len());
@@ -140,7 +143,8 @@ impl Core {
         }
     }
 
-    /// What a node is answered: nothing new, and nothing that must not be lost.
+    /// Builds a frame without queued messages. It is suitable as a response, which may be lost
+    /// unnoticed.
     pub fn greeting(&mut self, to: NodeId) -> Frame {
         let mut frame =
             Frame { from: self.me, fit: self.trust.holds(), digest: self.digest, ..Frame::default() };
@@ -154,7 +158,7 @@ impl Core {
         frame
     }
 
-    /// Takes in what another node says, or answers.
+    /// Processes a request or response from a peer.
     pub fn hear(&mut self, frame: Frame, now: Duration) {
         let from = frame.from;
         if let Some(peer) = self.peers.get_mut(&from) {

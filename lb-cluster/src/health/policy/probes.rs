@@ -1,4 +1,4 @@
-//! What the engine's tasks ask about each check.
+//! `ProbePolicy` implementation, which the engine's check tasks call around each health check.
 
 use super::{Health, Inside};
 use crate::health::view::{Standing, View};
@@ -8,11 +8,12 @@ use lb_core::server::{Operational, Server};
 use std::sync::{Arc, Weak};
 use xxhash_rust::xxh3::xxh3_128;
 
-/// Longest text of a check that is told to others, in bytes.
+/// Maximum length of the check description sent to peers, in bytes.
 const MAX_INFO: usize = 64;
 
 impl Health {
-    /// What a check is shared under, and that this node has it. None: it is this node's alone.
+    /// Registers the check for sharing and returns its cluster-wide ID, or `None` if the server
+    /// limit is reached and it stays local.
     fn attend(&self, inside: &mut Inside, asked: Asked<'_>) -> Option<TargetId> {
         let server = asked.server;
         let id = target_id(asked);
@@ -36,7 +37,7 @@ impl Health {
         Some(id)
     }
 
-    /// Makes the server what the cluster says, where it is not.
+    /// Returns the state change, if any, that brings the server in line with shared health.
     fn settle(&self, inside: &mut Inside, id: TargetId, asked: Asked<'_>) -> Option<(Operational, Report)> {
         let server = asked.server;
         let (to, found) = inside.core.settle(id, standing(server), server.answered(), self.now())?;
@@ -50,7 +51,7 @@ impl Health {
 }
 
 impl Inside {
-    /// A server has gone, or is another thing to check.
+    /// Unregisters `id` after its server was removed or its check definition changed.
     fn forget(&mut self, id: TargetId, uid: usize) {
         let is_its = |server: &Weak<Server>| server.upgrade().is_none_or(|server| server.uid == uid);
         if self.servers.get(&id).is_some_and(is_its) {
@@ -156,7 +157,8 @@ impl ProbePolicy for Health {
     }
 }
 
-/// What a check is known by on all nodes.
+/// Hashes the server's name, check address and check definition into an ID that is equal on all
+/// nodes.
 fn target_id(asked: Asked<'_>) -> TargetId {
     let Asked { server, watch, .. } = asked;
     let text = format!("{}\0{}\0{}\0{:x}", server.backend, server.name, watch.place(), watch.definition());

@@ -1,4 +1,4 @@
-//! What there is to see of shared health.
+//! Snapshots of shared health for status commands and metrics.
 
 use super::Health;
 use super::probes::standing;
@@ -8,53 +8,53 @@ use crate::state::{Found, NodeId, Ruling, TargetId, Verdict};
 use std::collections::BTreeMap;
 use std::sync::Weak;
 
-/// What there is to see of one server.
+/// Shared health status of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seen {
-    /// The server's id.
+    /// Cluster-wide ID of the server's check.
     pub target: TargetId,
-    /// `BACKEND/SERVER`.
+    /// Name in the form `BACKEND/SERVER`.
     pub name: String,
-    /// What the cluster says.
+    /// Committed ruling.
     pub ruling: Ruling,
-    /// When it said so, in milliseconds since 1970; none for what is up.
+    /// Time of the verdict in milliseconds since the Unix epoch, or `None` if the server is up.
     pub at: Option<u64>,
-    /// The node that checks it.
+    /// Node that checks the server, or `None` without a quorum.
     pub prober: Option<NodeId>,
-    /// What each node sees.
+    /// Latest known check result of each node.
     pub views: Vec<(NodeId, View)>,
-    /// What this node's traffic goes by.
+    /// State that this node uses for load balancing.
     pub state: Standing,
 }
 
-/// What there is to see.
+/// Snapshot of shared health on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shown {
-    /// `shared-health` is not off.
+    /// Whether `shared-health` is enabled.
     pub enabled: bool,
-    /// Verdicts are shared: a majority is reached.
+    /// Whether verdicts are being shared, which requires a quorum.
     pub shared: bool,
-    /// This node trusts its own checks.
+    /// Whether this node trusts its own checks.
     pub fit: bool,
-    /// The servers of this node.
+    /// Status of each server registered on this node.
     pub servers: Vec<Seen>,
     /// Verdicts on servers that this node does not have.
     pub foreign: Vec<Verdict>,
 }
 
-/// Numbers of servers and verdicts.
+/// Summary of shared health for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tally {
-    /// Verdicts are shared.
+    /// Whether verdicts are being shared.
     pub shares: bool,
-    /// This node trusts its own checks.
+    /// Whether this node trusts its own checks.
     pub fit: bool,
-    /// How many of this node's servers are what.
+    /// Number of local servers per ruling.
     pub rulings: BTreeMap<Ruling, u64>,
 }
 
 impl Health {
-    /// What there is to see now.
+    /// Returns a snapshot of the shared health of all servers.
     pub fn shown(&self) -> Shown {
         let now = self.now();
         let inside = self.lock();
@@ -67,7 +67,7 @@ impl Health {
             at: known.get(id).map(|verdict| verdict.at),
             prober: core.has_quorum().then(|| core.circle(id, now).prober),
             views: views(target, core.me(), known.get(id)),
-            // What it was when the core was asked last may be old by one decision.
+            // Prefer the engine's state; the core's copy may be one verdict behind.
             state: inside
                 .servers
                 .get(&id)
@@ -85,7 +85,7 @@ impl Health {
         }
     }
 
-    /// How much there is to see now.
+    /// Returns the number of servers per ruling, with the sharing and trust flags.
     pub fn tally(&self) -> Tally {
         let inside = self.lock();
         let core = &inside.core;
@@ -95,7 +95,7 @@ impl Health {
     }
 }
 
-/// What each node sees, or saw when they agreed.
+/// Returns each node's latest result, falling back to its vote in the committed verdict.
 fn views(target: &Target, me: NodeId, verdict: Option<&Verdict>) -> Vec<(NodeId, View)> {
     let mut views: Vec<_> = target.views(me).map(|(node, view)| (node, view.clone())).collect();
     for (node, good) in verdict.into_iter().flat_map(|verdict| &verdict.views) {

@@ -1,4 +1,4 @@
-//! What operators are told of shared health, and what is counted.
+//! Logging and metrics for shared health events.
 
 use super::Health;
 use crate::health::core::Incident;
@@ -49,7 +49,7 @@ impl Health {
                         Severity::Notice,
                         format!("the nodes agree on server {name} again: {}.", ruling.name()),
                     ),
-                    // The logs of its backend say so.
+                    // The backend already logs ordinary up and down transitions.
                     _ => return,
                 };
                 self.0.events.tell(severity, text);
@@ -65,7 +65,7 @@ impl Health {
         }
     }
 
-    /// A word to the operator.
+    /// Logs a warning as a cluster event.
     pub(super) fn warn(&self, text: String) {
         self.0.events.tell(Severity::Warning, text);
     }

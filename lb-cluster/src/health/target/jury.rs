@@ -1,4 +1,4 @@
-//! What a node would have the cluster say of a server, by what it sees and what it has heard.
+//! Decides which ruling to propose for a server, from local and peer check results.
 
 use super::{CONFIRMERS, GRACE, Heard, Out, Target, ask};
 use crate::health::duty::Circle;
@@ -7,14 +7,14 @@ use crate::health::view::{Standing, tally};
 use crate::state::{NodeId, Ruling};
 use std::time::Duration;
 
-/// A node that is not the prober leaves it so much time for each that comes before it to propose the same.
+/// Delay per rank before a node other than the prober proposes, to avoid duplicate proposals.
 const STAGGER: Duration = Duration::from_millis(50);
-/// A proposal that nothing came of is made again after this.
+/// Delay before repeating a proposal that has not taken effect.
 const AGAIN: Duration = Duration::from_millis(500);
 
 impl Target {
-    /// The ruling that this node proposes; none: the present ruling stands, or it is too early to tell. `looked`: the nodes whose
-    /// views led to the present ruling.
+    /// Returns the ruling to propose, or `None` if the current one holds or results are
+    /// outstanding. `looked` lists the votes behind the current ruling.
     pub fn decide(
         &mut self,
         circle: &Circle,
@@ -46,7 +46,8 @@ impl Target {
         Some(ruling)
     }
 
-    /// Whether others see it as this node does, whose checks have failed.
+    /// Counts the peers' confirmations of a local failure, querying all peers if the first ones
+    /// disagree.
     pub(super) fn confirm(&mut self, circle: &Circle, now: Duration, out: &mut Out) -> Option<Ruling> {
         let case = self.case.as_mut()?;
         let (round, raised) = case.raised?;
@@ -58,7 +59,7 @@ impl Target {
         let late = now >= raised + self.inter * 2 + GRACE;
         let (mut good, mut bad, mut pending) = (0, 1, 0);
         for node in circle.others().take(if case.whole { all } else { CONFIRMERS }) {
-            // Others than at first, or one in the place of one that is gone.
+            // Query peers not yet included: the vote was widened, or a peer replaces a lost one.
             if case.asked.insert(node) {
                 ask(self.id, round, std::iter::once(node), out);
             }
@@ -66,7 +67,7 @@ impl Target {
                 Some(heard) if heard.round >= round => {
                     *if heard.view.good { &mut good } else { &mut bad } += 1
                 }
-                // The server failed there, too, after it had begun to fail here.
+                // A failure reported after the first local failure also counts as confirmation.
                 Some(heard) if heard.round >= case.doubt && !heard.view.good => bad += 1,
                 _ if late => {}
                 _ => pending += 1,
@@ -80,12 +81,13 @@ impl Target {
         ruling
     }
 
-    /// What a node has said lately of its checks. In a dispute, and against what is agreed, all nodes that look say so each time.
+    /// Returns a peer's result if it is recent. Peers report every check during a dispute or while
+    /// they contradict the ruling.
     pub(super) fn lately(&self, node: NodeId, now: Duration) -> Option<&Heard> {
         self.heard.get(&node).filter(|heard| now <= heard.at + self.inter * 3 + GRACE)
     }
 
-    /// Whether nodes have come to see it alike.
+    /// Returns the ruling that ends a dispute, once all nodes agree.
     pub(super) fn settle_dispute(&self, own: Standing, circle: &Circle, now: Duration) -> Option<Ruling> {
         let late = now >= self.since + self.inter * 3 + GRACE;
         let (mut good, mut bad, mut pending) = if own.is_up() { (1, 0, 0) } else { (0, 1, 0) };
@@ -99,7 +101,7 @@ impl Target {
         }
         match (good, bad, pending) {
             (_, _, 1..) => None,
-            // Views that come and go are no agreement.
+            // Wait three intervals, so that intermittent passes do not count as agreement.
             (_, 0, _) if now < self.since + self.inter * 3 => None,
             (_, 0, _) => Some(own.ruling()),
             (0, _, _) => Some(Ruling::Down),
@@ -107,8 +109,8 @@ impl Target {
         }
     }
 
-    /// Has nodes look that had no say in the verdict, where they could overturn it: a node that was alone then may be the only
-    /// one that does not reach the server.
+    /// Requests checks from peers that did not vote on the down verdict, if they could overturn it.
+    /// A node that voted alone may be the only one unable to reach the server.
     fn consult(&mut self, circle: &Circle, looked: &[(NodeId, bool)], out: &mut Out) {
         let had_a_say =
             |node: &NodeId| self.consulted.contains(node) || looked.iter().any(|(known, _)| known == node);
@@ -122,7 +124,7 @@ impl Target {
         self.consulted.extend(others);
     }
 
-    /// Whether what is down comes back, or is seen by others than the prober.
+    /// Returns a new ruling for a down server that has recovered or that other nodes can reach.
     pub(super) fn reconsider(&self, circle: &Circle, now: Duration) -> Option<Ruling> {
         let own = &self.own.as_ref()?.view;
         let heard = || circle.others().filter_map(|node| self.lately(node, now));
@@ -131,7 +133,7 @@ impl Target {
             return Some(Ruling::Disputed);
         }
         match self.well_since.filter(|_| own.standing.is_up()) {
-            // Since it is well here, somebody has seen it fail.
+            // A peer has reported the server down since it began passing locally.
             Some(since) if heard().any(|heard| !heard.view.standing.is_up() && heard.at > since) => {
                 Some(Ruling::Disputed)
             }

@@ -1,5 +1,5 @@
-//! Nodes, servers and what lies between them, on a clock of their own. Nodes check as the engine does; what they agree on is
-//! committed a little later; frames take their time. All chance comes from one seed.
+//! Deterministic model of nodes, servers and the network on a virtual clock. Nodes run checks like
+//! the engine, commits and frames are delayed, and all randomness comes from one seed.
 
 use crate::health::core::{Core, Incident};
 use crate::health::{Frame, Standing, View};
@@ -14,18 +14,18 @@ pub(super) const FAST: Duration = Duration::from_millis(300);
 pub(super) const DOWN: Duration = Duration::from_millis(700);
 pub(super) const RISE: u32 = 2;
 pub(super) const FALL: u32 = 3;
-/// A check that gets no answer.
+/// Duration of a check that receives no response.
 pub(super) const TIMEOUT: Duration = Duration::from_millis(400);
-/// A proposal is committed within this.
+/// Maximum commit latency.
 pub(super) const COMMIT: Duration = Duration::from_millis(30);
 
-/// What a node gets from a server.
+/// Connectivity from one node to one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Reach {
     Good,
     /// Connections are refused.
     Refused,
-    /// Nothing comes back.
+    /// All packets are dropped.
     Silent,
     /// Half of the packets are lost.
     Half,
@@ -33,9 +33,9 @@ pub(super) enum Reach {
 
 pub(super) struct Server {
     pub(super) alive: bool,
-    /// It hangs rather than refuses when it is dead.
+    /// Whether connections to the dead server time out instead of being refused.
     pub(super) hangs: bool,
-    /// Checks made of it: when, by whom.
+    /// Time and node index of each check of this server.
     pub(super) checks: Vec<(Duration, usize)>,
 }
 
@@ -43,11 +43,11 @@ pub(super) struct Server {
 struct Task {
     health: Health,
     due: Duration,
-    /// From when on a check counts, whatever the one before it found.
+    /// Time before which a repeat of the previous result does not advance `rise` or `fall`.
     counts: Duration,
-    /// What the last one found.
+    /// Whether the last check passed.
     good: Option<bool>,
-    /// Ends then, with this result.
+    /// End time and result of the check in progress.
     busy: Option<(Duration, bool, Status)>,
     now: bool,
     look: bool,
@@ -58,9 +58,9 @@ struct Task {
 pub(super) struct Node {
     pub(super) core: Core,
     pub(super) alive: bool,
-    /// What its traffic goes by.
+    /// Per server: the state used for load balancing.
     pub(super) state: Vec<Standing>,
-    /// The servers in its file, by what it knows each.
+    /// Per server: its target ID in this node's configuration.
     pub(super) ids: Vec<TargetId>,
     tasks: Vec<Task>,
     revision: Option<u64>,
@@ -74,20 +74,20 @@ pub(super) struct World {
     pub(super) now: Duration,
     pub(super) nodes: Vec<Node>,
     pub(super) servers: Vec<Server>,
-    /// What each node gets from each server.
+    /// Connectivity, indexed by node and then by server.
     pub(super) reach: Vec<Vec<Reach>>,
     /// Frames from the first node to the second are lost.
     pub(super) lost: Option<(usize, usize)>,
     pub(super) state: State,
     pub(super) entries: usize,
     pub(super) traffic: bool,
-    /// Findings that one entry carries.
+    /// Maximum number of verdicts per log entry.
     pub(super) room: usize,
-    /// The longest frame, in bytes, and the most servers that one look took.
+    /// Largest frame in bytes, and (below) the most servers evaluated in one tick.
     pub(super) longest: usize,
     pub(super) most: usize,
     commits: Vec<(Duration, usize, Vec<Finding>)>,
-    /// When each arrives, where, and whether it is a request.
+    /// Frames in flight: arrival time, destination, frame, and whether it is a request.
     frames: Vec<(Duration, usize, Frame, bool)>,
 }
 
@@ -157,7 +157,7 @@ impl World {
         }
     }
 
-    /// A node's process is killed, or comes back knowing nothing.
+    /// Kills a node or restarts it with empty state.
     pub(super) fn set_alive(&mut self, node: usize, alive: bool) {
         if alive && !self.nodes[node].alive {
             let ids = self.nodes[node].ids.clone();
@@ -166,7 +166,7 @@ impl World {
         self.nodes[node].alive = alive;
     }
 
-    /// What a node gets from all servers.
+    /// Sets a node's connectivity to all servers.
     pub(super) fn set_reach(&mut self, node: usize, reach: Reach) {
         self.reach[node].iter_mut().for_each(|one| *one = reach);
     }
@@ -268,7 +268,7 @@ impl World {
         self.wake(node);
     }
 
-    /// Hands on what the core has asked for.
+    /// Delivers the core's wake-ups to the check tasks and records its events.
     fn wake(&mut self, node: usize) {
         let own = &mut self.nodes[node];
         for (id, wake) in std::mem::take(&mut own.core.wakes) {
@@ -283,7 +283,7 @@ impl World {
         own.said.extend(std::mem::take(&mut own.core.incidents).into_iter().map(|said| (now, said)));
     }
 
-    /// A request of a client.
+    /// Simulates one client request from `node` to `server`.
     fn request(&mut self, node: usize, server: usize) {
         if self.nodes[node].state[server] == Standing::Down {
             return;
@@ -310,7 +310,7 @@ impl World {
             }
     }
 
-    /// What the engine's task of a server's checks does.
+    /// Simulates one step of the engine's check task for a server.
     fn check(&mut self, node: usize, server: usize) {
         let now = self.now;
         if let Some((end, good, status)) = self.nodes[node].tasks[server].busy {
@@ -392,7 +392,7 @@ impl World {
         }
     }
 
-    /// What the cluster says of a server, as the first node knows it.
+    /// Returns the committed ruling on a server, identified by the first node's target ID.
     pub(super) fn ruling(&self, server: usize) -> Ruling {
         self.state.health().get(self.nodes[0].ids[server]).map_or(Ruling::Up, |verdict| verdict.ruling)
     }

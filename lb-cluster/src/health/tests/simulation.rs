@@ -1,4 +1,4 @@
-//! Whole lives of clusters under faults: what must never be, and within what time what has to be.
+//! Simulations of shared health under faults, checking safety invariants and detection times.
 
 use super::model::{COMMIT, DOWN, FALL, FAST, INTER, Node, RISE, Reach, TIMEOUT, World};
 use crate::health::Standing;
@@ -10,15 +10,15 @@ use std::time::Duration;
 const SEEDS: u64 = 20;
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The longest that HAProxy takes to find that a server is dead: it may have been checked just before.
+/// Returns HAProxy's worst-case time to detect a server that dies right after a check.
 fn haproxy(hangs: bool) -> Duration {
     let check = if hangs { TIMEOUT } else { Duration::from_millis(2) };
     INTER + FAST * (FALL - 1) + check * FALL
 }
 
-/// And what sharing may add.
+/// Returns the detection time allowed with shared health: HAProxy's plus the coordination overhead.
 fn allowed(hangs: bool) -> Duration {
-    // The model looks every 5 ms, and nodes learn of what was committed some looks later.
+    // The model steps every 5 ms, and nodes apply a commit a few steps later.
     haproxy(hangs) + Duration::from_millis(200) + COMMIT
 }
 
@@ -28,7 +28,7 @@ fn each(mut run: impl FnMut(u64, usize)) {
     }
 }
 
-/// Nobody takes a server that it reaches itself for down while most nodes reach it.
+/// Asserts that no node marks a server down that both it and a majority of live nodes can reach.
 fn assert_none_lost(world: &World, seed: u64) {
     for server in 0..world.servers.len() {
         let reaches = |node: usize| world.reach[node][server] == Reach::Good && world.servers[server].alive;
@@ -74,7 +74,8 @@ fn a_dead_server_is_found_in_time_and_comes_back() {
         let hangs = world.servers[victim].hangs;
         world.servers[victim].alive = false;
         let died = world.now;
-        // However often traffic and others have it looked at, it is given the time of `fall` checks.
+        // Extra checks triggered by traffic or peers must not shorten the time that `fall` checks
+        // take.
         world.run(FAST * (FALL - 1), |world| {
             let up = world.nodes.iter().all(|node| node.state[victim] == Standing::Up);
             assert!(up, "seed {seed}: down {:?} after its end", world.now - died);
@@ -111,7 +112,7 @@ fn a_prober_that_is_cut_off_takes_nothing_down_for_others() {
         if duties > 2 {
             assert!(distrusts(&world, false), "seed {seed}");
         }
-        // With its traffic it sees what it cannot reach.
+        // Failed traffic makes the partitioned node mark every server down locally.
         assert!(world.nodes[cut].state.iter().all(|state| *state == Standing::Down), "seed {seed}");
         world.set_reach(cut, Reach::Good);
         world.run(SECOND * 12, |_| ());
@@ -146,7 +147,7 @@ fn a_prober_that_is_killed_in_mid_failure_is_replaced() {
         let while_it_fails = INTER.mul_f64(world.rng.f64() * 1.5);
         world.run(while_it_fails, |_| ());
         world.set_alive(prober, false);
-        // The silence has to be noticed first.
+        // Allow extra time to detect the loss of the prober.
         world.run(Duration::from_millis(1300) + allowed(hangs), |world| assert_none_lost(world, seed));
         for (index, node) in world.nodes.iter().enumerate().filter(|(_, node)| node.alive) {
             assert_eq!(node.state[victim], Standing::Down, "seed {seed}, node {index}");
@@ -164,14 +165,14 @@ fn a_prober_that_is_killed_in_mid_failure_is_replaced() {
 fn nodes_with_other_files_share_nothing() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 4);
-        // The last node's file has another check for the last server, and none of the first.
+        // The last node's configuration defines a different check for the last server.
         let odd = nodes - 1;
         world.nodes[odd].ids[3].0 += 1_000_000;
         world.run(SECOND * 5, |_| ());
         world.set_reach(odd, Reach::Refused);
         world.reach[odd][0] = Reach::Good;
         world.run(SECOND * 10, |world| assert_none_lost(world, seed));
-        // Alone with what it has: it decides for itself.
+        // No other node shares that check, so the last node decides alone.
         assert_eq!(world.nodes[odd].state[3], Standing::Down, "seed {seed}");
         assert!(world.nodes[..odd].iter().all(|node| node.state[3] == Standing::Up), "seed {seed}");
     });
@@ -181,7 +182,8 @@ fn nodes_with_other_files_share_nothing() {
 fn what_one_node_found_alone_is_looked_at_by_those_who_get_the_server_later() {
     each(|seed, nodes| {
         let mut world = World::new(seed, nodes, 4);
-        // A new file is on one node first, and that node alone does not reach the new server.
+        // A new configuration reaches one node first, and only that node cannot reach the new
+        // server.
         let (first, new) = (world.rng.usize(..nodes), world.nodes[0].ids[0]);
         world.reach[first][0] = if world.rng.bool() { Reach::Refused } else { Reach::Silent };
         for node in (0..nodes).filter(|node| *node != first) {
@@ -254,7 +256,7 @@ fn thousands_of_servers_take_short_frames_and_little_work_at_a_time() {
     let count = 5000;
     let mut world = World::new(7, 3, count);
     (world.traffic, world.room) = (false, 150);
-    // As long as real ones.
+    // Use all 128 bits, so that the IDs encode to a realistic size.
     let ids = world.nodes.iter_mut().flat_map(|node| &mut node.ids);
     ids.for_each(|id| id.0 = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835));
     world.run(SECOND * 4, |_| ());
@@ -265,14 +267,15 @@ fn thousands_of_servers_take_short_frames_and_little_work_at_a_time() {
         (count * 5 / 2..=count * 7 / 2).contains(&checks),
         "{checks}: more than one node checks a server"
     );
-    // A rack dies: not so much that nodes distrust themselves.
+    // A rack fails: 40% of the servers, too few to trigger distrust.
     world.servers.iter_mut().take(count * 2 / 5).for_each(|server| server.alive = false);
     world.run(allowed(true) + SECOND, |_| ());
     let down = |world: &World, node: usize| {
         world.nodes[node].state.iter().filter(|state| **state == Standing::Down).count()
     };
     assert_eq!([0, 1, 2].map(|node| down(&world, node)), [count * 2 / 5; 3]);
-    // A node that comes back has all of it to learn, and what the lost one did moves to others.
+    // The killed node's checks move to the others, and after its restart it must relearn all
+    // verdicts.
     world.set_alive(2, false);
     world.run(SECOND * 2, |_| ());
     world.set_alive(2, true);
@@ -296,7 +299,8 @@ fn chance_does_its_worst() {
         let nodes = if seed % 2 == 0 { 3 } else { 5 };
         let mut world = World::new(seed, nodes, 8);
         world.run(SECOND * 5, |_| ());
-        // Never so much that a majority of the living does not reach what lives.
+        // Inject one fault at a time, so that a majority of live nodes always reaches each live
+        // server.
         for _ in 0..6 {
             let node = world.rng.usize(..nodes);
             let server = world.rng.usize(..8);
@@ -305,7 +309,7 @@ fn chance_does_its_worst() {
                     world.servers[server].alive = false;
                     world.run(SECOND * 4, |world| assert_none_lost(world, seed));
                     world.servers[server].alive = true;
-                    // It comes back; until then it may be down.
+                    // The server may still be marked down while it recovers.
                     world.run(SECOND * 4, |_| ());
                 }
                 1 => {
@@ -321,7 +325,7 @@ fn chance_does_its_worst() {
                     world.run(SECOND * 10, |_| ());
                 }
                 3 => {
-                    // A new file is on this node later than on the others.
+                    // This node's configuration temporarily differs from the others'.
                     let id = world.nodes[node].ids[server];
                     world.nodes[node].ids[server].0 += 1_000_000;
                     world.run(SECOND * 6, |world| assert_none_lost(world, seed));

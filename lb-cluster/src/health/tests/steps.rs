@@ -1,4 +1,4 @@
-//! Single steps, by hand.
+//! Unit tests that drive the shared health state machine step by step.
 
 use crate::health::core::{Core, Incident};
 use crate::health::{Frame, Note, Standing, View};
@@ -20,7 +20,7 @@ const fn at(millis: u64) -> Duration {
     Duration::from_millis(millis)
 }
 
-/// Nodes that have heard of each other.
+/// Returns `count` nodes that have exchanged their server lists.
 fn nodes(count: u64) -> Vec<Core> {
     let ids = || (1..=count).map(NodeId);
     let mut nodes: Vec<_> = ids().map(Core::new).collect();
@@ -90,7 +90,7 @@ fn what_two_others_see_as_well_is_down() {
     for core in &mut nodes {
         assert_eq!(core.settle(ID, Standing::Up, None, at(17)), None);
         core.adopt(state.health(), at(17));
-        // Traffic was refused just before.
+        // A client connection failed just before the verdict took effect.
         core.unreached(ID, at(17));
         let (to, _) = core.settle(ID, Standing::Up, None, at(17)).unwrap();
         assert_eq!(to, Standing::Down);
@@ -157,7 +157,7 @@ fn who_was_just_answered_looks_first() {
     core.wakes.clear();
     assert_eq!(core.settle(ID, Standing::Up, Some(at(100)), at(17)), None);
     assert!(core.wakes.iter().any(|(id, _)| *id == ID) && core.wants(ID, Standing::Up, at(18)));
-    // The own check fails, too.
+    // The local check fails too.
     core.found(ID, View { standing: Standing::Up, ..view(false) }, Standing::Up, at(20));
     let later = at(17) + INTER;
     assert_eq!(core.settle(ID, Standing::Up, Some(at(0)), later).map(|(to, _)| to), Some(Standing::Down));
@@ -173,7 +173,7 @@ fn what_nobody_names_is_forgotten() {
     for other in (0..3).filter(|other| *other != first) {
         nodes[other].found(ID, view(false), Standing::Up, at(14));
     }
-    // Their views began before they were asked.
+    // The peers' checks did not start in the confirmation round, so they do not count.
     exchange(&mut nodes, at(16));
     assert!(nodes[first].tick(9, 0, at(16)).is_empty());
     let findings = nodes[first].tick(9, 0, at(16) + INTER * 4);
@@ -203,7 +203,7 @@ fn frames_that_did_not_arrive_are_sent_again() {
     assert!(!nodes[first].has_news(to));
     nodes[first].returned(to, frame.clone());
     assert_eq!(nodes[first].frame(to).notes, frame.notes);
-    // Who is no member says nothing.
+    // Frames from non-members are ignored.
     let stranger = Frame { from: NodeId(99), ..frame };
     nodes[first].hear(stranger, at(20));
     assert!(nodes[first].circle(ID, at(20)).all.iter().all(|node| node.0 != 99));
@@ -226,7 +226,7 @@ fn where_there_is_no_room_for_a_verdict_each_goes_by_its_own_view() {
         assert!(core.tick(9, 0, at(14)).is_empty(), "it would be refused");
         assert_eq!(core.settle(ID, Standing::Up, None, at(14)).map(|(to, _)| to), Some(Standing::Down));
     }
-    // Another comes up.
+    // Another server recovers, which frees a slot in the verdict table.
     let up = Finding { target: TargetId(2), verdict: verdict(Ruling::Up) };
     state.apply(0, &Decision::Health(vec![up]));
     let mut wants = 0;
@@ -249,7 +249,8 @@ fn losses_before_the_first_look_are_compared_with_what_is_checked() {
     assert!(!core.incidents.contains(&Incident::Trusts(false)) && core.is_fit());
 }
 
-/// A node that has heard what another has, the same so many servers.
+/// Returns a node with `servers` servers that has received an identical server list from its only
+/// peer.
 fn alone_with_a_silent_peer(servers: u128) -> Core {
     let mut core = Core::new(NodeId(1));
     core.enter(NodeId(1), [NodeId(2)], true, true);
