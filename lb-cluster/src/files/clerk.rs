@@ -1,5 +1,8 @@
-//! The way from a node to the process that may write the node's file and have the file loaded: one question at a time, and its answer.
-//! No question names a path, so that a node has no say in where the file is.
+//! Request-response channel from a node to the privileged process that writes and reloads its
+//! configuration file.
+//!
+//! One request is in flight at a time. Requests contain no paths, so the node cannot choose which
+//! file is written.
 
 use super::MAX_TEXT;
 use super::step::Standing;
@@ -10,49 +13,49 @@ use std::os::unix::net::UnixStream;
 use std::sync::{Mutex, TryLockError};
 use std::time::Duration;
 
-/// The longest packet, in bytes: a text, and remarks on the text.
+/// Maximum message size in bytes: a configuration plus diagnostics.
 const LONGEST: usize = MAX_TEXT + (256 << 10);
-/// The longest wait for an answer: loading a large file takes minutes.
+/// Timeout for a response. Loading a large configuration can take minutes.
 const PATIENCE: Duration = Duration::from_secs(330);
-/// The longest wait for the rest of a packet that has begun to come.
+/// Timeout for the remainder of a partly transferred message.
 const PACKET: Duration = Duration::from_secs(10);
 
-/// A question of the node.
+/// Request from the node to the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Order {
-    /// The file and its mark are to be looked at.
+    /// Returns the file's digest and its install record.
     Look,
-    /// The text of the file.
+    /// Returns the file's content.
     Read,
-    /// This text is to be checked; nothing changes.
+    /// Validates this configuration without changing anything.
     Check(Vec<u8>),
-    /// This version is to be put in place and loaded.
+    /// Installs and loads this version number and content.
     Install(u64, Vec<u8>),
-    /// The text that ran before is to be put back and loaded.
+    /// Restores and loads the previous configuration.
     Restore,
 }
 
-/// An answer.
+/// Response from the config writer.
 #[derive(Debug, Serialize, Deserialize)]
 pub enum Report {
-    /// The file and its mark.
+    /// The file's digest and its install record.
     Standing(Standing),
-    /// The text of the file.
+    /// The file's content.
     Text(Vec<u8>),
-    /// The order was carried out; warnings that were told meanwhile.
+    /// Success, with any warnings logged while the request was executed.
     Done(String),
-    /// The order was not carried out, and why.
+    /// Failure, with the reason.
     Failed(String),
 }
 
-/// The node's end.
+/// The node's end of the channel to the config writer.
 #[derive(Debug)]
 pub struct Clerk(Mutex<UnixStream>);
 
-/// Both ends: the node's, and that of the process that answers by [`receive`] and [`answer`].
+/// Creates the channel. The stream is the privileged end, for use with [`receive`] and [`answer`].
 ///
 /// # Errors
-/// The system's.
+/// Fails if the socket pair cannot be created or configured.
 pub fn pair() -> io::Result<(Clerk, UnixStream)> {
     let (ours, theirs) = UnixStream::pair()?;
     ours.set_read_timeout(Some(PATIENCE))?;
@@ -63,10 +66,10 @@ pub fn pair() -> io::Result<(Clerk, UnixStream)> {
 }
 
 impl Clerk {
-    /// Asks, and waits for the answer.
+    /// Sends a request and blocks until the response arrives.
     ///
     /// # Errors
-    /// The order was not carried out, or another question is being answered.
+    /// Fails if the request failed or another request is in flight.
     pub fn ask(&self, order: &Order) -> Result<Report, String> {
         let stream = match self.0.try_lock() {
             Ok(stream) => stream,
@@ -78,7 +81,7 @@ impl Clerk {
             Ok(Report::Failed(why)) => Err(why),
             Ok(report) => Ok(report),
             Err(error) => {
-                // An answer that comes late would be taken for that to another question.
+                // Close the channel, or a late response would be matched to the next request.
                 let _ = stream.shutdown(std::net::Shutdown::Both);
                 Err(format!("nobody answers who may write the file: {error}"))
             }
@@ -86,18 +89,18 @@ impl Clerk {
     }
 }
 
-/// Reads a question, once a packet has begun to come.
+/// Reads one request. Call once the stream is readable.
 ///
 /// # Errors
-/// The node is gone, or the packet holds no question.
+/// Fails if the node has disconnected or the message is malformed.
 pub fn receive(stream: &UnixStream) -> io::Result<Order> {
     read(stream)
 }
 
-/// Sends the answer to a question.
+/// Sends the response to a request.
 ///
 /// # Errors
-/// The node is gone.
+/// Fails if the node has disconnected.
 pub fn answer(stream: &UnixStream, report: &Report) -> io::Result<()> {
     write(stream, report)
 }

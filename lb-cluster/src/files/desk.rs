@@ -1,4 +1,5 @@
-//! The texts that a node has in hand. One push at a time has a text checked, so that no two pushes change the nodes at once.
+//! Staging area for pushed configurations. Only one push is validated at a time, so that two pushes
+//! cannot change the nodes concurrently.
 
 use super::levels::Levels;
 use super::register::Digest;
@@ -6,19 +7,19 @@ use super::talk::{Checked, PushId, Told};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// A push whose node was silent for so long has been given up.
+/// Time without a request from the initiating node after which its push is considered abandoned.
 const FORGOTTEN: Duration = Duration::from_secs(20);
-/// Texts that are held in memory: the running text and the next.
+/// Number of configurations cached in memory: the running one and the next.
 const TEXTS: usize = 2;
 
-/// The content of a file, shared by those who send and check it.
+/// Content of a configuration file, shared between the tasks that send and validate it.
 pub type Text = Arc<Vec<u8>>;
 
-/// A text that another node wants checked.
+/// Configuration submitted to this node for validation.
 #[derive(Clone, Debug)]
 pub struct Candidate {
     pub push: PushId,
-    /// The name of the node that has the text.
+    /// Name of the node from which to fetch the content.
     pub from: String,
     pub digest: Digest,
     pub length: usize,
@@ -32,21 +33,21 @@ struct Held {
     found: Option<Checked>,
 }
 
-/// Texts, and how the last versions did here.
+/// Cached configurations, the push being validated, and the results of recent installs.
 #[derive(Debug, Default)]
 pub struct Desk {
     held: Option<Held>,
     texts: Vec<(Digest, Text)>,
-    /// The version that runs.
+    /// Version currently running.
     pub version: u64,
-    /// A version that could not be loaded, and why.
+    /// Version that failed to load, with the error.
     pub failed: Option<(u64, String)>,
-    /// Shares of servers that were up before the version that runs.
+    /// Server availability just before the running version was installed.
     pub before: Option<Levels>,
 }
 
 impl Desk {
-    /// Answers a node that wants a text checked.
+    /// Registers `candidate` for validation, or returns the progress of its validation.
     pub fn ask(&mut self, candidate: Candidate, now: Instant) -> Told {
         match &mut self.held {
             Some(held) if held.candidate.push == candidate.push => {
@@ -61,21 +62,21 @@ impl Desk {
         }
     }
 
-    /// The text to be checked next; each push has its text returned once.
+    /// Returns the candidate to validate, at most once per push.
     pub fn next(&mut self) -> Option<Candidate> {
         let held = self.held.as_mut().filter(|held| !held.begun)?;
         held.begun = true;
         Some(held.candidate.clone())
     }
 
-    /// Keeps the result of a check for the node that asks.
+    /// Stores the validation result for the initiating node to poll.
     pub fn found(&mut self, push: PushId, checked: Checked) {
         if let Some(held) = self.held.as_mut().filter(|held| held.candidate.push == push) {
             held.found = Some(checked);
         }
     }
 
-    /// Makes room for another push.
+    /// Releases the reservation of `push`, so that another push can be validated.
     pub fn withdraw(&mut self, push: PushId) {
         self.held.take_if(|held| held.candidate.push == push);
     }
@@ -84,7 +85,7 @@ impl Desk {
         self.texts.iter().find(|(of, _)| of == digest).map(|(_, text)| Arc::clone(text))
     }
 
-    /// Holds a text, in place of the text that was held for longest.
+    /// Caches a configuration, evicting the oldest one if the cache is full.
     pub fn hold(&mut self, digest: Digest, text: Text) {
         self.texts.retain(|(of, _)| *of != digest);
         if self.texts.len() == TEXTS {
@@ -119,7 +120,7 @@ mod tests {
         assert_eq!(desk.ask(candidate(2), now), Told::Busy);
         desk.withdraw((NodeId(1), 1));
         assert_eq!(desk.ask(candidate(2), now), Told::Wait);
-        // The node that asked has died.
+        // The initiator of the pending push has died, so its reservation expires.
         assert_eq!(desk.ask(candidate(3), now + FORGOTTEN), Told::Wait);
     }
 

@@ -1,4 +1,5 @@
-//! The part of every node: checking texts for other nodes, and putting versions in place or back as was decided.
+//! Task that runs on every node: validates pushed configurations, and installs or rolls back
+//! versions as committed.
 
 use super::clerk::{Order, Report};
 use super::desk::{Candidate, Text};
@@ -12,20 +13,20 @@ use lb_core::process::Severity;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long an answer of another node may take.
+/// Timeout for a request to another node.
 const LIMIT: Duration = Duration::from_secs(5);
-/// The pause before a step that did not succeed is tried again.
+/// Delay before a failed step is retried.
 const AGAIN: Duration = Duration::from_secs(3);
-/// The pause before a text is asked for again.
+/// Delay before a failed fetch of the configuration is retried.
 const SOON: Duration = Duration::from_millis(100);
-/// The pause before a look, in which more decisions may come: one look serves them all.
+/// Debounce delay after a commit, so that one pass handles a burst of log entries.
 const TOGETHER: Duration = Duration::from_millis(20);
 
-/// Plays that part until the future is dropped.
+/// Validates, installs and rolls back configurations until the future is dropped.
 pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
     let Some((replica, _)) = files.0.place.get() else { return };
     let mut places = replica.places();
-    // The last message to the operator, which is not repeated.
+    // Last message logged, to suppress repeats.
     let mut told = None;
     let mut settled: Option<Register> = None;
     loop {
@@ -52,13 +53,13 @@ pub(super) async fn follow(node: &Node, files: &Files, me: &str) {
     }
 }
 
-/// How far a step has led.
+/// Result of one reconciliation step.
 enum Act {
-    /// This state of the register asks for nothing more.
+    /// Nothing more to do until the register changes.
     Done,
-    /// Another step may follow at once.
+    /// Another step can follow immediately.
     More,
-    /// The step did not succeed, and may do so later.
+    /// The step failed and should be retried after a delay.
     Later,
 }
 
@@ -93,7 +94,7 @@ async fn act(
     if step == Step::Rest {
         return Act::Done;
     }
-    // A node that starts knows the decisions of its last life first, and must not act on those.
+    // A restarted node first replays stale log entries and must catch up before it acts.
     if !knows_all(node, replica).await {
         return Act::Later;
     }
@@ -170,7 +171,8 @@ async fn act(
     }
 }
 
-/// Waits until this node knows all decisions made before the call; false: no majority tells.
+/// Waits until this node has applied everything committed before the call. Returns false on timeout
+/// or without a quorum.
 async fn knows_all(node: &Node, replica: &Replica) -> bool {
     let deadline = now() + LIMIT;
     let Ok(place) = node.read_place(deadline).await else { return false };
@@ -190,7 +192,7 @@ async fn look(files: &Files) -> Result<Standing, String> {
     }
 }
 
-/// Has a text checked on this node.
+/// Fetches a pushed configuration and validates it on this node.
 async fn check(node: &Node, files: &Files, candidate: &Candidate) -> Checked {
     let refused = |why: String| Checked { refused: Some(why), ..Checked::default() };
     let standing = match look(files).await {
@@ -202,7 +204,7 @@ async fn check(node: &Node, files: &Files, candidate: &Candidate) -> Checked {
     let text = loop {
         match fetch(node, files, Some(from), digest, *length).await {
             Ok(text) => break text,
-            // A node that has just joined learns a moment later who the others are.
+            // A node that has just joined may not have received the membership yet.
             Err(_) if now() < deadline => sleep(SOON).await,
             Err(why) => return refused(format!("{from} does not hand over the text: {why}")),
         }
@@ -220,7 +222,8 @@ async fn obtain(node: &Node, files: &Files, version: &Version) -> Option<Text> {
     fetch(node, files, None, &version.digest, version.length).await.ok()
 }
 
-/// Gets a text from this node, or else from another; the error says why the last one that was asked has none.
+/// Returns a configuration from the local cache or file, or downloads it from a peer. The error is
+/// that of the last peer tried.
 async fn fetch(
     node: &Node,
     files: &Files,

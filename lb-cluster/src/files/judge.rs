@@ -1,31 +1,33 @@
-//! The verdict on a version that is tried. The leader finds the verdict, so that a push survives the node that was asked.
+//! Decides whether a version on trial is kept or rolled back. This runs on the leader, so that a
+//! push survives the loss of the initiating node.
 
 use super::register::Trial;
 use super::talk::Condition;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-/// The longest wait until every node has loaded the version: a large file takes minutes.
+/// Maximum time for all nodes to load the version. A large configuration can take minutes.
 const LOADED: Duration = Duration::from_secs(300);
-/// A node that is silent for longer may have died of the version.
+/// A node that is unreachable for longer than this may have crashed because of the new version.
 const SILENT: Duration = Duration::from_secs(15);
-/// Servers may be down for a sixth of the time: some count as up only after their first checks.
+/// Availability may stay low for 1/6 of the watch period, because some servers count as up only
+/// after their first checks.
 const PART: u32 = 6;
 
-/// The end of a trial.
+/// Outcome of a configuration trial.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     /// All nodes keep the version.
     Keep,
-    /// All nodes go back to their text from before, for this reason.
+    /// All nodes roll back to their previous configuration, for the given reason.
     Undo(String),
 }
 
-/// A leader's notes on one trial. A new leader begins with none.
+/// The leader's observations during one trial. A new leader starts from scratch.
 #[derive(Debug)]
 pub struct Bench {
     begun: Instant,
-    /// Since when all nodes run the version.
+    /// Time at which all nodes were first found healthy on the new version.
     loaded: Option<Instant>,
     heard: BTreeMap<String, Instant>,
     low: BTreeMap<String, Instant>,
@@ -36,7 +38,8 @@ impl Bench {
         Self { begun: now, loaded: None, heard: BTreeMap::new(), low: BTreeMap::new() }
     }
 
-    /// Weighs the nodes' answers; none: a node is silent.
+    /// Evaluates the nodes' reports, where `None` is an unreachable node. Returns a verdict once
+    /// the trial is decided.
     pub fn weigh(
         &mut self,
         trial: &Trial,
@@ -99,7 +102,8 @@ mod tests {
         Some(Condition { version, ..Condition::default() })
     }
 
-    /// The verdict and its second, where the second node gives this answer from the tenth second on.
+    /// Returns the time in seconds and the verdict of a trial in which lb2 reports `second` from t
+    /// = 10 s.
     fn after(second: &Option<Condition>) -> (u32, Verdict) {
         let (begun, trial) = (Instant::now(), trial(version(1, "a")));
         let mut bench = Bench::new(begun);

@@ -1,16 +1,16 @@
-//! The share of each backend's servers that is up, before a version and with the version. Servers without checks and servers in
-//! maintenance do not count.
+//! Server availability per backend, compared before and after a configuration change. Servers
+//! without checks or in maintenance are ignored.
 
 use lb_core::compile::Plan;
 use lb_core::server::Server;
 use std::collections::BTreeMap;
 
-/// By the backend's name: how many servers are up, and how many count.
+/// Per backend name: the number of servers up and the number of servers counted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levels(BTreeMap<String, (usize, usize)>);
 
 impl Levels {
-    /// Reads the present state of all servers.
+    /// Counts the servers that are currently up in each backend.
     pub fn read(plan: &Plan) -> Self {
         let backends = plan.backends.snapshot();
         let levels = backends.iter().map(|backend| {
@@ -25,7 +25,8 @@ impl Levels {
         Self(levels.collect())
     }
 
-    /// Names a backend whose share is below `min_up` per cent and below that of before. A new backend is compared with a whole one.
+    /// Describes the first backend whose availability is below both `min_up` per cent and its value
+    /// in `before`. A new backend's baseline is 100%.
     pub fn fallen(&self, before: &Self, min_up: u8) -> Option<String> {
         self.0.iter().find_map(|(backend, (up, all))| {
             let (was_up, was) = before.0.get(backend).copied().filter(|(_, all)| *all > 0).unwrap_or((1, 1));
@@ -53,7 +54,7 @@ mod tests {
         let before = levels(&[("a", 4, 4), ("b", 1, 4), ("c", 0, 0)]);
         let fallen = |now: &[(&str, usize, usize)]| levels(now).fallen(&before, 50);
         assert_eq!(fallen(&[("a", 2, 4), ("b", 1, 4), ("c", 0, 0)]), None);
-        // Three servers with one up are no worse than four with one up.
+        // One of three servers up is no worse than one of four.
         assert_eq!(fallen(&[("b", 1, 3)]), None);
         let text = "of backend a, 1 of 4 servers are up; before, 4 of 4 were";
         assert_eq!(fallen(&[("a", 1, 4)]).as_deref(), Some(text));

@@ -1,10 +1,15 @@
-//! A file of configuration for all nodes: `lb cluster push`. Every node checks a text; then all load the text, and all go back to
-//! their text from before where a node cannot load the new text or where servers go down with the new text.
+//! Distribution of one configuration file to all nodes (`lb cluster push`).
 //!
-//! - [`register`]: the log says which version counts, by a digest. The text itself travels between nodes, and each node's file holds it.
-//! - [`step`]: a node's duty follows from the register and from the node's disk, so that a node that was away makes up for it.
-//! - [`shelf`] and [`clerk`]: the process that has the privileges writes the file and has the file loaded.
-//! - [`push`] and [`judge`]: the node that was asked has the text checked and decided; the leader finds whether the text does well.
+//! Every node validates the new configuration, then all load it. All roll back if a node fails to
+//! load it or if it causes servers to go down.
+//!
+//! - [`register`]: the Raft log records the current version by digest. The content is transferred
+//!   directly between nodes and stored in each node's file.
+//! - [`step`]: derives a node's next action from the register and its disk, so that a node catches
+//!   up after downtime.
+//! - [`shelf`] and [`clerk`]: the privileged process writes the file and triggers the reload.
+//! - [`push`] and [`judge`]: the initiating node coordinates validation and the commit; the leader
+//!   evaluates the trial.
 
 pub mod clerk;
 mod desk;
@@ -35,12 +40,13 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use talk::{Condition, PIECE};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-/// The longest file, in bytes.
+/// Maximum size of a pushed configuration, in bytes.
 pub const MAX_TEXT: usize = (4 << 20) - (64 << 10);
-/// Pushes that wait for this node.
+/// Maximum number of push requests queued on this node.
 const WISHES: usize = 4;
 
-/// This node's share in pushes; clones are the same. The default takes no part.
+/// Shared handle to this node's configuration push state. The default value does not take part in
+/// pushes.
 #[derive(Clone, Default)]
 pub struct Files(Arc<Inner>);
 
@@ -48,42 +54,42 @@ pub struct Files(Arc<Inner>);
 struct Inner {
     events: Events,
     clerk: OnceLock<Arc<Clerk>>,
-    /// The node's copy of all decisions, and the node's name.
+    /// The local replica of the cluster state, and this node's name.
     place: OnceLock<(Arc<Replica>, String)>,
     stage: OnceLock<Arc<Stage>>,
     desk: Mutex<Desk>,
-    /// Wakes the part of [`follow`].
+    /// Wakes the [`follow`] task.
     rung: Notify,
     wishes: OnceLock<mpsc::Sender<Wish>>,
 }
 
 impl Files {
-    /// Of a node with these events.
+    /// Creates the push state, which logs to `events`.
     pub(crate) fn new(events: Events) -> Self {
         Self(Arc::new(Inner { events, ..Inner::default() }))
     }
 
-    /// Lets other nodes replace the file, by way of this clerk.
+    /// Enables configuration pushes, using `clerk` to write the file.
     pub fn employ(&self, clerk: Clerk) {
         let _ = self.0.clerk.set(Arc::new(clerk));
     }
 
-    /// True where other nodes may replace the file.
+    /// Returns whether this node accepts configuration pushes.
     pub(crate) fn are_open(&self) -> bool {
         self.0.clerk.get().is_some()
     }
 
-    /// Takes the copy of all decisions, before the node starts.
+    /// Sets the replica and the node name. Must be called before the node starts.
     pub(crate) fn follow(&self, replica: Arc<Replica>, name: String) {
         let _ = self.0.place.set((replica, name));
     }
 
-    /// Takes the engine's plans, whose servers are counted.
+    /// Attaches the engine, whose server states are monitored during a trial.
     pub(crate) fn begin(&self, stage: &Arc<Stage>) {
         let _ = self.0.stage.set(Arc::clone(stage));
     }
 
-    /// The register, as far as this node knows the decisions.
+    /// Returns the version register from the local replica.
     pub(crate) fn register(&self) -> Register {
         self.0
             .place
@@ -92,15 +98,15 @@ impl Files {
             .unwrap_or_default()
     }
 
-    /// The version that runs here.
+    /// Returns the configuration version running on this node.
     pub(crate) fn version(&self) -> u64 {
         self.desk().version
     }
 
-    /// Has a text pushed to all nodes.
+    /// Queues a request to push a configuration to all nodes.
     ///
     /// # Errors
-    /// This node takes no part, or has too much to do.
+    /// Fails if pushes are disabled, the node is not running, or the queue is full.
     pub(crate) fn wish(&self, wish: Wish) -> Result<(), String> {
         if !self.are_open() {
             return Err(push::CLOSED.to_owned());
@@ -117,7 +123,8 @@ impl Files {
         self.0.stage.get().map(|stage| Levels::read(&stage.plan()))
     }
 
-    /// Asks the clerk on a thread of its own. An answer may take minutes, and a node that stops would wait for its runtime's threads.
+    /// Sends `order` to the config writer on a dedicated thread. The response may take minutes, and
+    /// the runtime's blocking pool would delay shutdown until then.
     async fn order(&self, order: Order) -> Result<Report, String> {
         let Some(clerk) = self.0.clerk.get().cloned() else { return Err(push::CLOSED.to_owned()) };
         let (done, told) = oneshot::channel();
@@ -129,7 +136,7 @@ impl Files {
         told.await.unwrap_or_else(|_| Err("this node is ending".to_owned()))
     }
 
-    /// The text of a digest, if this node has the text.
+    /// Returns the configuration with the given digest from the cache or the local file.
     async fn text(&self, digest: &Digest) -> Option<Text> {
         let held = self.desk().text(digest);
         if held.is_some() {
@@ -141,7 +148,7 @@ impl Files {
         (of == *digest).then_some(text)
     }
 
-    /// Answers another node.
+    /// Handles a push-related request from the node named `from`.
     pub(crate) async fn hear(&self, from: &str, ask: Ask) -> Told {
         if !self.are_open() {
             return Told::Closed;
@@ -179,7 +186,7 @@ impl Files {
     }
 }
 
-/// Takes part in pushes until the future is dropped.
+/// Runs the configuration push tasks until the future is dropped.
 pub(crate) async fn run(node: Arc<Node>, files: Files, view: watch::Receiver<Option<View>>) {
     let Some((_, me)) = files.0.place.get() else { return };
     let (wishes, wished) = mpsc::channel(WISHES);

@@ -1,4 +1,4 @@
-//! A push on the node that was asked, from the operator's text to the answer; and the leader's watch over a version.
+//! Coordination of a push on the initiating node, and supervision of the trial on the leader.
 
 use super::desk::Text;
 use super::judge::{Bench, Verdict};
@@ -15,72 +15,73 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// The share of each backend's servers that has to be up, in per cent, unless the operator asks for another.
+/// Default minimum percentage of each backend's servers that must be up during a trial.
 pub const MIN_UP: u8 = 50;
-/// For how long the servers are watched, in seconds, unless the operator asks for another time.
+/// Default duration of a trial's watch period, in seconds.
 pub const WATCH: u64 = 60;
-/// The first word of the answer to a push that did well, and of no other answer.
+/// First word of the response to a successful push. No other response starts with it.
 pub const DONE: &str = "Version";
-/// The answer of a node that keeps a file of its own.
+/// Error message of a node that does not accept pushes.
 pub(super) const CLOSED: &str =
     "This node keeps a file of its own: its 'cluster' section needs 'shared-config on', from its start on.";
 
-/// The answer of a node that is in no cluster yet.
+/// Error message of a node that has not joined a cluster yet.
 pub(super) const STARTING: &str = "Not committed: this node is in no cluster yet. Nothing was changed.";
 
-/// How long an answer of another node may take.
+/// Timeout for a request to another node.
 const LIMIT: Duration = Duration::from_secs(2);
-/// The longest wait until a node has checked a text.
+/// Maximum time for a node to validate a configuration.
 const CHECKED: Duration = Duration::from_secs(120);
-/// The longest wait for a decision.
+/// Timeout for committing a register update.
 const DECIDED: Duration = Duration::from_secs(10);
-/// The longest trial beyond the time that servers are watched: nodes have to load the version, and a leader may die meanwhile.
+/// Time a trial may take beyond its watch period, to allow for loading the version and for a leader
+/// change.
 const SETTLED: Duration = Duration::from_secs(420);
-/// The pause between two looks at the register or at a check.
+/// Interval between polls of the register or of a validation in progress.
 const LOOK: Duration = Duration::from_millis(100);
-/// The pause between two questions of the leader.
+/// Interval at which the leader polls the nodes during a trial.
 const PACE: Duration = Duration::from_millis(500);
-/// The longest waits for nodes to go back to their text from before: for nodes that answer, and for silent ones.
+/// Maximum wait for reachable nodes to roll back, and (below) for unreachable ones.
 const GIVEN_BACK: Duration = Duration::from_secs(30);
 const MISSED: Duration = Duration::from_secs(3);
 
-/// A push as an operator asks for it.
+/// An operator's request to push a configuration.
 #[derive(Debug)]
 pub struct Wish {
-    /// The text.
+    /// Content of the configuration file.
     pub text: String,
-    /// See [`MIN_UP`].
+    /// Minimum percentage of each backend's servers that must be up; see [`MIN_UP`].
     pub min_up: u8,
-    /// See [`WATCH`].
+    /// Duration of the watch period in seconds; see [`WATCH`].
     pub watch: u64,
-    /// Files that were edited by hand are replaced as well.
+    /// Whether to overwrite files that were edited manually.
     pub force: bool,
-    /// The session that gets the answer.
+    /// Channel that returns the result to the runtime API session.
     pub answer: oneshot::Sender<Result<String, String>>,
 }
 
-/// A node's opinion of a text.
+/// Result of requesting validation from one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Opinion {
     Checked(Checked),
     Busy,
     Closed,
-    /// The node is of a version that knows no pushes.
+    /// The node runs a version of lb that does not support pushes.
     Old,
-    /// The node does not answer, and why.
+    /// The node is unreachable, for the given reason.
     Away(String),
 }
 
-/// The way to a node.
+/// Recipient of a push request: this node or a peer.
 enum Way {
     Here,
     There(Box<Line>),
 }
 
-/// Ways to nodes, by their names.
+/// Push recipients with their node names.
 type Ways = Vec<(String, Way)>;
 
-/// Serves operators until the future is dropped.
+/// Executes push requests until the future is dropped.
 pub(super) async fn serve(node: &Arc<Node>, files: &Files, me: &str, mut wishes: mpsc::Receiver<Wish>) {
     let mut pushes = Tasks::new();
     loop {
@@ -91,7 +92,7 @@ pub(super) async fn serve(node: &Arc<Node>, files: &Files, me: &str, mut wishes:
                 pushes.spawn(async move {
                     let Wish { text, min_up, watch, force, answer } = wish;
                     let trial = Trial { version: Version::default(), nodes: Vec::new(), min_up, watch };
-                    // The operator may have gone; a trial goes on without one.
+                    // The operator may have disconnected; the trial continues regardless.
                     let _ = answer.send(push(&node, &files, &me, text, trial, force).await);
                 });
             }
@@ -148,15 +149,15 @@ async fn push(
     }
 }
 
-/// The beginning of a push, by the nodes' opinions.
+/// Outcome of the validation phase of a push.
 enum Begun {
-    /// The version is tried.
+    /// A trial of the version has been committed.
     Trial(Trial),
-    /// All nodes run it already.
+    /// All nodes already run this configuration.
     Nothing(String),
 }
 
-/// Has a version tried, if all nodes that answer can run the text.
+/// Commits a trial of the version if every reachable node has accepted the configuration.
 async fn begin(
     node: &Node,
     files: &Files,
@@ -181,7 +182,7 @@ async fn begin(
     Ok(Begun::Trial(trial))
 }
 
-/// Ways to all nodes that carry traffic.
+/// Returns an endpoint for each non-witness voter, sorted by name.
 fn ways(node: &Node, me: &str) -> Ways {
     let status = node.status();
     let seats = status.seats.into_iter().filter(|seat| seat.voter && !seat.member.witness);
@@ -203,7 +204,7 @@ async fn tell(files: &Files, me: &str, way: &mut Way, ask: Ask) -> Result<Told, 
     }
 }
 
-/// Asks a node until the node has an opinion of a text.
+/// Polls a node until it has validated the configuration, declined, or timed out.
 async fn consult(files: &Files, me: &str, way: &mut Way, ask: &Ask) -> Opinion {
     let deadline = now() + CHECKED;
     let mut silent = None;
@@ -214,7 +215,7 @@ async fn consult(files: &Files, me: &str, way: &mut Way, ask: &Ask) -> Opinion {
             Ok(Told::Closed) => return Opinion::Closed,
             Ok(_) => silent = None,
             Err(transport::Error::Refused(_)) => return refusal(way).await,
-            // The first error may be that of an old connection.
+            // Retry once: the first error may come from a stale connection.
             Err(error) if silent.replace(now()).is_some() => return Opinion::Away(error.to_string()),
             Err(_) => {}
         }
@@ -225,8 +226,8 @@ async fn consult(files: &Files, me: &str, way: &mut Way, ask: &Ask) -> Opinion {
     }
 }
 
-/// Finds out what a node means that refuses a question. A node that lost its data is another one until an operator adds it, and
-/// refuses all that is for the one before.
+/// Determines why a node refused a request: it is too old, or it has lost its data. In the latter
+/// case it has a new ID and refuses all requests for the old one until an operator re-adds it.
 async fn refusal(way: &mut Way) -> Opinion {
     if let Way::There(line) = way
         && !line.answers(LIMIT).await
@@ -236,7 +237,8 @@ async fn refusal(way: &mut Way) -> Opinion {
     Opinion::Old
 }
 
-/// Finds out whether the text may be tried; the error names each node that is against, and why.
+/// Checks that no node objects to the configuration. The error lists each objecting node and its
+/// reason.
 fn weigh(opinions: &[(String, Opinion)], force: bool) -> Result<(), String> {
     let mut out = String::new();
     let refusals = opinions.iter().filter_map(|(name, opinion)| match opinion {
@@ -266,7 +268,7 @@ fn weigh(opinions: &[(String, Opinion)], force: bool) -> Result<(), String> {
     if out.is_empty() { Ok(()) } else { Err(out + "Nothing was changed.") }
 }
 
-/// Groups nodes by their texts. The number of a process in a message makes no difference.
+/// Groups nodes by identical message, ignoring the PID in log prefixes.
 fn alike<'a>(all: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<(Vec<String>, &'a str)> {
     let plain = |text: &str| -> Vec<String> {
         let line = |line: &str| match line.split_once(") : ") {
@@ -285,7 +287,7 @@ fn alike<'a>(all: impl Iterator<Item = (&'a String, &'a str)>) -> Vec<(Vec<Strin
     groups
 }
 
-/// Names silent nodes, and warnings about the text.
+/// Formats the unreachable nodes and the validation warnings for the operator.
 fn remarks(opinions: &[(String, Opinion)]) -> String {
     let mut out = String::new();
     for (name, opinion) in opinions {
@@ -311,7 +313,7 @@ fn list(names: &[String]) -> String {
     }
 }
 
-/// Has the beginning of a trial decided.
+/// Commits the start of a trial and waits for the local replica to apply it.
 async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) -> Result<(), String> {
     let decision = register.tried(trial.clone()).decision();
     let deadline = now() + DECIDED;
@@ -330,7 +332,7 @@ async fn commit(node: &Node, files: &Files, register: &Register, trial: &Trial) 
     Ok(())
 }
 
-/// Waits for the end of a trial, and tells the operator.
+/// Waits for a trial to end and returns the response for the operator.
 async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<String, String> {
     let number = trial.version.number;
     let deadline = now() + Duration::from_secs(trial.watch) + SETTLED;
@@ -353,7 +355,7 @@ async fn outcome(node: &Node, files: &Files, me: &str, trial: &Trial) -> Result<
     Err(format!("It is not known yet what becomes of version {number}: 'show cluster config' tells."))
 }
 
-/// Waits until nodes run their text from before, and names those that do not.
+/// Waits for the nodes to roll back and returns a message listing those that have not.
 async fn give_back(node: &Node, files: &Files, me: &str, trial: &Trial) -> String {
     let mut ways = ways(node, me);
     ways.retain(|(name, _)| trial.nodes.contains(name));
@@ -382,7 +384,7 @@ async fn give_back(node: &Node, files: &Files, me: &str, trial: &Trial) -> Strin
     }
 }
 
-/// Watches over versions that are tried while this node leads, and has the verdict decided.
+/// Supervises trials while this node is the leader and commits their verdicts.
 pub(super) async fn watch_over(
     node: &Arc<Node>,
     files: &Files,
@@ -434,7 +436,7 @@ pub(super) async fn watch_over(
             None => None,
         };
         if let Some(next) = next {
-            // The next look finds the same verdict, should this decision fail.
+            // If the commit fails, the next poll reaches the same verdict and retries.
             let _ = node.agree(next.decision(), now() + DECIDED).await;
         }
         sleep(PACE).await;

@@ -1,8 +1,10 @@
-//! The cluster's decisions on the file: the version that counts, the version that is tried, and the last version that was taken back.
+//! Replicated register of configuration versions: the accepted one, the one on trial, and the last
+//! one rolled back.
 //!
-//! The log carries the register as a [`Decision::Sections`], which every version of lb knows: a node of an earlier version keeps the
-//! register on disk and hands it on, without knowing its meaning. A decision of that kind may be applied a second time, late; so each
-//! state of the register has a number, its turn, and the latest turn counts.
+//! The register is stored in the log as a [`Decision::Sections`], which every lb version can
+//! decode, so an older node persists and forwards it without interpreting it. Such an entry may be
+//! applied again, late. Each register state therefore has a revision number (`turn`), and the
+//! highest revision wins.
 
 use crate::state::{Decision, NodeId, Sections, State};
 use openssl::sha::sha256;
@@ -10,17 +12,18 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 
-/// Turns that are kept. A decision that comes again overwrites the turn in its place, which would have to be eight pushes old.
+/// Number of revision slots. A duplicate entry overwrites its own slot, so it can only displace the
+/// latest revision if it is eight revisions old.
 const TURNS: u64 = 8;
-/// The longest reason, in bytes: a turn has to fit in a decision.
+/// Maximum length of a rollback reason in bytes, so that the register fits in one log entry.
 const LONGEST: usize = 8 << 10;
 
-/// The SHA-256 digest of a text.
+/// SHA-256 digest of a configuration.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Digest(String);
 
 impl Digest {
-    /// Makes the digest of a text.
+    /// Computes the digest of `text`.
     pub fn of(text: &[u8]) -> Self {
         let mut hex = String::with_capacity(64);
         for byte in sha256(text) {
@@ -36,59 +39,60 @@ impl fmt::Debug for Digest {
     }
 }
 
-/// A text that all nodes are to run.
+/// Metadata of one pushed configuration.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
-    /// Versions are counted from 1, also those that were taken back.
+    /// Version number, starting at 1. Numbers of rolled-back versions are not reused.
     pub number: u64,
-    /// The digest of the text.
+    /// Digest of the content.
     pub digest: Digest,
-    /// The length of the text in bytes.
+    /// Length of the content in bytes.
     pub length: usize,
-    /// The time of the push, in milliseconds since 1970.
+    /// Time of the push, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// The node that was asked.
+    /// Name of the node that initiated the push.
     pub asked: String,
-    /// The version also replaces files that were edited by hand.
+    /// Whether the version overwrites files that were edited manually.
     pub force: bool,
 }
 
-/// A version that is tried, and the terms of the trial.
+/// Configuration version on trial, with the parameters of the trial.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trial {
-    /// The version.
+    /// The version on trial.
     pub version: Version,
-    /// The names of the nodes that have checked the version. Other nodes take the version once it is kept.
+    /// Names of the nodes that validated the version. Other nodes install it only once it is
+    /// accepted.
     pub nodes: Vec<String>,
-    /// The share of each backend's servers that has to be up, in per cent.
+    /// Minimum percentage of each backend's servers that must be up.
     pub min_up: u8,
-    /// For how long the servers are watched, in seconds.
+    /// Duration of the watch period, in seconds.
     pub watch: u64,
 }
 
-/// A version that was taken back.
+/// Configuration version that was rolled back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Undone {
-    /// The number.
+    /// Version number.
     pub number: u64,
-    /// Why.
+    /// Reason for the rollback.
     pub why: String,
 }
 
-/// A state of the register.
+/// One revision of the replicated register of configuration versions.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Register {
     turn: u64,
-    /// The version that every node is to have.
+    /// Accepted version, which every node must run.
     pub kept: Option<Version>,
-    /// The version that is being tried.
+    /// Version currently on trial.
     pub trial: Option<Trial>,
-    /// The last one that was taken back.
+    /// Most recently rolled-back version.
     pub undone: Option<Undone>,
 }
 
 impl Register {
-    /// Reads the latest turn that a node knows.
+    /// Returns the highest revision of the register stored in `state`.
     pub fn read(state: &State) -> Self {
         let turns = (0..TURNS).filter_map(|slot| {
             let (text, _) = state.files().of(seat(slot))?.sections.first_key_value()?;
@@ -97,12 +101,12 @@ impl Register {
         turns.max_by_key(|register| register.turn).unwrap_or_default()
     }
 
-    /// The number of this state.
+    /// Returns the revision number.
     pub fn turn(&self) -> u64 {
         self.turn
     }
 
-    /// The decision that makes this state count on all nodes.
+    /// Returns the log entry that replicates this revision.
     pub fn decision(&self) -> Decision {
         let slot = self.turn % TURNS;
         let text = serde_json::to_string(self).unwrap_or_default();
@@ -110,7 +114,7 @@ impl Register {
         Decision::Sections(Sections { node: seat(slot), name: format!("(file {slot})"), sections })
     }
 
-    /// The number of the next version.
+    /// Returns the next unused version number.
     pub fn next_number(&self) -> u64 {
         let kept = self.kept.as_ref().map_or(0, |version| version.number);
         let trial = self.trial.as_ref().map_or(0, |trial| trial.version.number);
@@ -118,18 +122,18 @@ impl Register {
         kept.max(trial).max(undone) + 1
     }
 
-    /// The next turn: a version is tried.
+    /// Returns the next revision, in which `trial` starts.
     pub fn tried(&self, trial: Trial) -> Self {
         Self { turn: self.turn + 1, trial: Some(trial), ..self.clone() }
     }
 
-    /// The next turn: the version that is tried has done well.
+    /// Returns the next revision, in which the version on trial is accepted.
     pub fn settled(&self) -> Self {
         let kept = self.trial.as_ref().map(|trial| trial.version.clone()).or_else(|| self.kept.clone());
         Self { turn: self.turn + 1, kept, trial: None, undone: self.undone.clone() }
     }
 
-    /// The next turn: the version that is tried is taken back.
+    /// Returns the next revision, in which the version on trial is rolled back.
     pub fn taken_back(&self, why: &str) -> Self {
         let end = (0..=LONGEST.min(why.len())).rev().find(|end| why.is_char_boundary(*end));
         let why = why.get(..end.unwrap_or(0)).unwrap_or_default().to_owned();
@@ -139,7 +143,8 @@ impl Register {
     }
 }
 
-/// The place of a turn among the nodes' files: an id that no node has, and a name that none may have.
+/// Returns the pseudo node ID under which a revision slot is stored among the nodes' section
+/// fingerprints. No real node has this ID or the slot's name.
 fn seat(slot: u64) -> NodeId {
     NodeId(u64::MAX - slot)
 }
@@ -181,7 +186,7 @@ pub(super) mod tests {
         assert_eq!(undone.kept.as_ref().unwrap().number, 1);
         assert_eq!((undone.undone.as_ref().unwrap().number, undone.next_number()), (2, 3));
         assert!(postcard::to_allocvec(&undone.decision()).unwrap().len() < 64 << 10);
-        // `show cluster config` finds no difference in turns.
+        // `show cluster config` must not report revision slots as configuration differences.
         assert!(state.files().differences(&Sections::default(), |node| node.0 < 100).is_empty());
     }
 }

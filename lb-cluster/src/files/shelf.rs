@@ -1,5 +1,6 @@
-//! The file of configuration on disk, for a process that may write it: put in place whole or not at all, with its owner and mode, and
-//! with the text that ran before kept beside the node's log.
+//! The configuration file on disk, managed by the privileged process. Replacement is atomic,
+//! preserves owner and mode, and keeps a backup of the previous configuration in the data
+//! directory.
 
 use super::MAX_TEXT;
 use super::register::Digest;
@@ -9,21 +10,22 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt, PermissionsExt, fchown};
 use std::path::{Path, PathBuf};
 
-/// Names in the data-dir: of the text that ran before, and of the mark.
+/// Name of the backup in the data directory, and (below) of the install record.
 const BEFORE: &str = "config.before";
 const MARK: &str = "config.mark";
 
-/// The file, and the data-dir.
+/// Configuration file with its backup and install record.
 #[derive(Debug)]
 pub struct Shelf {
     path: PathBuf,
     folder: PathBuf,
-    /// The text that runs; none: the file could not be read, or is too long.
+    /// Content of the running configuration, or `None` if the file was unreadable or too large.
     running: Option<Vec<u8>>,
 }
 
 impl Shelf {
-    /// Of a file that was just loaded. Both paths stay good when the process changes its folder.
+    /// Creates the handle for a file that was just loaded. Both paths are made absolute, so that
+    /// they survive a `chdir`.
     pub fn new(path: &Path, folder: &Path) -> Self {
         let whole = |path: &Path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         let mut shelf = Self { path: whole(path), folder: whole(folder), running: None };
@@ -31,23 +33,23 @@ impl Shelf {
         shelf
     }
 
-    /// Remembers the text of the file as the running one.
+    /// Records the file's current content as the running configuration.
     pub fn loaded(&mut self) {
         self.running = self.text().ok();
     }
 
-    /// The text of the file.
+    /// Reads the configuration file.
     ///
     /// # Errors
-    /// The file cannot be read, or is too long.
+    /// Fails if the file is unreadable or too large.
     pub fn text(&self) -> io::Result<Vec<u8>> {
         read(&self.path)
     }
 
-    /// Looks at the file and its mark.
+    /// Returns the file's digest and its install record.
     ///
     /// # Errors
-    /// The file or the mark cannot be read.
+    /// Fails if the file or the install record is unreadable.
     pub fn standing(&self) -> Result<Standing, String> {
         let text = self.text().map_err(|error| failed(&self.path, &error))?;
         Ok(Standing { path: self.path.display().to_string(), digest: Digest::of(&text), mark: self.mark()? })
@@ -62,10 +64,11 @@ impl Shelf {
         }
     }
 
-    /// Finds out whether the file could be replaced, and changes nothing.
+    /// Checks that the file could be replaced, without changing it.
     ///
     /// # Errors
-    /// Why it could not.
+    /// Fails if the running configuration cannot be backed up or a temporary file cannot be
+    /// written.
     pub fn rehearse(&self) -> Result<(), String> {
         if self.running.is_none() {
             return Err(format!(
@@ -78,10 +81,10 @@ impl Shelf {
         fs::remove_file(&aside).map_err(|error| failed(&aside, &error))
     }
 
-    /// Puts a version in place, and keeps the running text.
+    /// Backs up the running configuration and installs `text` as version `number`.
     ///
     /// # Errors
-    /// Why not; the file is as before.
+    /// Fails on an I/O error, leaving the file unchanged.
     pub fn install(&self, number: u64, text: &[u8]) -> Result<(), String> {
         let Some(running) = &self.running else { return self.rehearse() };
         let previous = self.mark()?.map(|mark| Box::new(Mark { previous: None, ..mark }));
@@ -94,10 +97,10 @@ impl Shelf {
         })
     }
 
-    /// Notes that the version in place runs.
+    /// Records that the installed version has been loaded.
     ///
     /// # Errors
-    /// The mark cannot be written.
+    /// Fails if the install record cannot be written.
     pub fn settle(&self) -> Result<(), String> {
         match self.mark()? {
             Some(mark) => self.write_down(Some(&Mark { done: true, ..mark })),
@@ -105,10 +108,10 @@ impl Shelf {
         }
     }
 
-    /// Puts back the text that ran before the last version.
+    /// Restores the configuration that ran before the last install.
     ///
     /// # Errors
-    /// Why not; the file is as it was.
+    /// Fails if there is no valid backup or a write fails. The file is never partly written.
     pub fn restore(&self) -> Result<(), String> {
         let Some(mark) = self.mark()? else { return Err("no version was put in place".to_owned()) };
         let path = self.folder.join(BEFORE);
@@ -130,7 +133,7 @@ impl Shelf {
         }
     }
 
-    /// Writes a file of the data-dir, whole or not at all.
+    /// Atomically writes a file in the data directory.
     fn keep(&self, name: &str, text: &[u8]) -> Result<(), String> {
         let (path, aside) = (self.folder.join(name), self.folder.join(format!("{name}.new")));
         let write = || {
@@ -142,11 +145,11 @@ impl Shelf {
         write().map_err(|error| failed(&path, &error))
     }
 
-    /// The file itself, where the path is a link to it, and a path beside it.
+    /// Returns the file's path with symlinks resolved, and a temporary path in the same directory.
     fn aside(&self) -> Result<(PathBuf, PathBuf), String> {
         let path = fs::canonicalize(&self.path).map_err(|error| failed(&self.path, &error))?;
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-        // A folder of configuration files is read without those that begin with a dot.
+        // Use a dotfile, which is skipped when a configuration directory is loaded.
         let aside = path.with_file_name(format!(".{name}.new"));
         Ok((path, aside))
     }
@@ -165,7 +168,7 @@ fn failed(path: &Path, error: &io::Error) -> String {
     format!("{}: {error}", path.display())
 }
 
-/// A text that is not too long.
+/// Reads a file of at most `MAX_TEXT` bytes.
 fn read(path: &Path) -> io::Result<Vec<u8>> {
     let mut text = Vec::new();
     File::open(path)?.take(MAX_TEXT as u64 + 1).read_to_end(&mut text)?;
@@ -175,7 +178,7 @@ fn read(path: &Path) -> io::Result<Vec<u8>> {
     Ok(text)
 }
 
-/// A new file that its owner alone can read, in place of one that an earlier attempt has left.
+/// Creates a file with mode 0600, replacing any left by an earlier attempt.
 fn create(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -184,7 +187,7 @@ fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Writes a text beside a file, with the owner, group and mode of that file.
+/// Writes `text` to `aside` with the owner, group and mode of `path`.
 fn beside(path: &Path, aside: &Path, text: &[u8]) -> io::Result<()> {
     let like = fs::metadata(path)?;
     let mut file = create(aside)?;
@@ -200,7 +203,7 @@ fn beside(path: &Path, aside: &Path, text: &[u8]) -> io::Result<()> {
     })
 }
 
-/// Renames a file, and returns when the new name is on disk.
+/// Renames a file and syncs its directory.
 fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)?;
     to.parent().map_or(Ok(()), |folder| File::open(folder)?.sync_all())
@@ -266,7 +269,7 @@ mod tests {
         shelf.install(1, b"second").unwrap();
         assert_eq!(fs::read_to_string(&real).unwrap(), "second");
         assert!(fs::symlink_metadata(&link).unwrap().is_symlink());
-        // The state after a crash between the mark and the file.
+        // Simulate a crash after writing the install record but before replacing the file.
         fs::write(&real, "first").unwrap();
         assert_eq!(shelf.standing().unwrap().version(), (0, false));
         assert_eq!(next(&Default::default(), "lb1", &shelf.standing().unwrap(), None), Step::Rest);

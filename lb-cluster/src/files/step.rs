@@ -1,54 +1,55 @@
-//! A node's next step with its file, from the register and from the node's disk (pure).
+//! Derives a node's next action on its configuration file from the register and the state on disk.
+//! No I/O.
 
 use super::register::{Digest, Register, Version};
 use serde::{Deserialize, Serialize};
 
-/// A node's note on the last version that it put in place.
+/// On-disk record of the last configuration version that this node installed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Mark {
-    /// The version.
+    /// Version number.
     pub number: u64,
-    /// The digest of its text.
+    /// Digest of the installed content.
     pub digest: Digest,
-    /// The digest of the text that ran before, which is kept.
+    /// Digest of the previous configuration, which is kept as a backup.
     pub before: Digest,
-    /// The version was in place and has been loaded.
+    /// Whether the version was written and loaded successfully.
     pub done: bool,
-    /// The note before this one.
+    /// Record of the preceding install.
     pub previous: Option<Box<Mark>>,
 }
 
-/// The file of a node, and its mark.
+/// State of a node's configuration file on disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Standing {
-    /// The path of the file.
+    /// Path of the file.
     pub path: String,
-    /// The digest of the text in the file.
+    /// Digest of the file's current content.
     pub digest: Digest,
-    /// The note on the last version; none: no version was ever put in place.
+    /// Record of the last install, or `None` if no version was ever installed.
     pub mark: Option<Mark>,
 }
 
-/// A node's next step.
+/// Next action of a node on its configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step {
-    /// The node has nothing to do.
+    /// Nothing to do.
     Rest,
-    /// This version is to be put in place.
+    /// Install this version.
     Install(Version),
-    /// The version that is in place was taken back.
+    /// Restore the backup, because the installed version was rolled back.
     Restore,
-    /// This version stays out of place, since the file was edited by hand.
+    /// Skip this version, because the file was edited manually.
     Edited(Version),
 }
 
 impl Standing {
-    /// The version that is in place, 0 for none, and whether the file was edited since.
+    /// Returns the installed version (0 if none) and whether the file has been edited since.
     pub fn version(&self) -> (u64, bool) {
         match &self.mark {
             None => (0, false),
             Some(mark) if mark.digest == self.digest => (mark.number, false),
-            // The node ended before it had put the version in place.
+            // The node stopped after writing the record but before replacing the file.
             Some(mark) if !mark.done && mark.before == self.digest => {
                 (mark.previous.as_ref().map_or(0, |previous| previous.number), false)
             }
@@ -56,13 +57,13 @@ impl Standing {
         }
     }
 
-    /// True where another text in the file's place would lose an edit.
+    /// Returns whether installing content with digest `text` would overwrite a manual edit.
     pub fn loses(&self, text: &Digest) -> bool {
         self.version().1 && self.digest != *text
     }
 }
 
-/// The next step of the node `me`. `failed`: the version that `me` could not load.
+/// Returns the next action of node `me`. `failed` is the version that it could not load, if any.
 pub fn next(register: &Register, me: &str, standing: &Standing, failed: Option<u64>) -> Step {
     let trial = register.trial.as_ref().filter(|trial| trial.nodes.iter().any(|node| node == me));
     let trial = trial.map(|trial| &trial.version);
@@ -104,7 +105,7 @@ mod tests {
         let fresh = standing("old", None);
         assert_eq!(next(&tried, "lb1", &fresh, None), Step::Install(version(1, "a")));
         assert_eq!(next(&tried, "lb1", &fresh, Some(1)), Step::Rest);
-        // A node that has not checked the version takes the version once it is kept.
+        // A node that did not validate the version installs it only once it is accepted.
         assert_eq!(next(&tried, "lb4", &fresh, None), Step::Rest);
         assert_eq!(next(&tried.settled(), "lb4", &fresh, None), Step::Install(version(1, "a")));
         let has = standing("a", Some(mark(1, "a", "old")));
@@ -122,7 +123,8 @@ mod tests {
         let third = second.taken_back("why").tried(trial(version(3, "c"))).settled();
         let before = mark(1, "a", "old");
         let second_mark = Mark { previous: Some(Box::new(before.clone())), ..mark(2, "b", "a") };
-        // The node has a version that was taken back meanwhile, or an older one, or was ended between two writes.
+        // Cases: the node has a rolled-back version, has an older version, or crashed between two
+        // writes.
         let has = |text: &str, mark: &Mark| standing(text, Some(mark.clone()));
         assert_eq!(next(&second.taken_back("why"), "lb1", &has("b", &second_mark), None), Step::Restore);
         assert_eq!(next(&third, "lb1", &has("b", &second_mark), None), Step::Install(version(3, "c")));
@@ -141,9 +143,9 @@ mod tests {
         let pushed = |force| first.tried(trial(Version { force, ..version(2, "b") }));
         assert!(matches!(next(&pushed(false), "lb1", &edited, None), Step::Edited(_)));
         assert!(matches!(next(&pushed(true), "lb1", &edited, None), Step::Install(_)));
-        // The text before, put back by hand, is an edit as well.
+        // Manually restoring the previous content also counts as an edit.
         assert_eq!(next(&first, "lb1", &standing("old", Some(mark(1, "a", "old"))), None), Step::Rest);
-        // An operator who pushes a file edited in place loses no edit.
+        // Pushing the edited file itself overwrites no edit.
         let same = first.tried(trial(version(2, "mine")));
         assert_eq!(next(&same, "lb1", &edited, None), Step::Install(version(2, "mine")));
     }

@@ -1,74 +1,75 @@
-//! Messages between nodes about the file.
+//! Messages that nodes exchange during a configuration push.
 
 use super::register::Digest;
 use crate::state::NodeId;
 use serde::{Deserialize, Serialize};
 
-/// A push among all: the node that was asked, and a number of that node.
+/// Cluster-wide identifier of a push: the initiating node and a number unique on that node.
 pub type PushId = (NodeId, u64);
 
-/// Bytes of a text that travel at once.
+/// Maximum number of configuration bytes per response.
 pub const PIECE: usize = 512 << 10;
 
-/// A question to another node. The order is the wire's format: new ones go to the end.
+/// Push-related request to another node. Variant order is part of the wire format: only append.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub enum Ask {
-    /// Could the node run this text? The node that asks has the text, and asks again until the check is over.
+    /// Requests validation of a configuration. The sender serves the content and polls until
+    /// validation is complete.
     Check {
-        /// The push.
+        /// Identifier of the push.
         push: PushId,
-        /// The digest of the text.
+        /// Digest of the configuration.
         digest: Digest,
-        /// The length of the text in bytes.
+        /// Length of the configuration in bytes.
         length: usize,
     },
-    /// A push that needs the node no more.
+    /// Releases the push's reservation on the receiver.
     Withdraw(PushId),
-    /// The text from this byte on.
+    /// Requests a chunk of the configuration with this digest, starting at this offset.
     Piece(Digest, usize),
-    /// How does the node do with its version?
+    /// Requests the receiver's running version and its health.
     State,
 }
 
-/// An answer. The order is the wire's format.
+/// Response to a push-related request. Variant order is part of the wire format.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Told {
-    /// The node keeps a file of its own.
+    /// The node does not accept pushes.
     Closed,
-    /// Another push is under way.
+    /// Another push is in progress.
     Busy,
-    /// The check goes on.
+    /// Validation is still running.
     Wait,
-    /// The check is over.
+    /// Validation has finished with this result.
     Checked(Checked),
-    /// The message was heard.
+    /// Acknowledgement without data.
     Noted,
-    /// A piece of the text; none: the node does not have the text, or has no time now.
+    /// Chunk of the configuration, or `None` if the node does not have it or is busy.
     Piece(Option<Vec<u8>>),
-    /// The node's condition.
+    /// The node's running version and its health.
     State(Condition),
 }
 
-/// The result of a check.
+/// Result of validating a configuration on one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checked {
-    /// Why the node cannot run the text.
+    /// Reason why the node cannot run the configuration.
     pub refused: Option<String>,
-    /// Warnings.
+    /// Warnings produced by validation.
     pub said: String,
-    /// The version that the node has in place.
+    /// Version currently installed on the node.
     pub version: u64,
-    /// The path of the node's file, where an edit by hand would be lost.
+    /// Path of the node's file, if the push would overwrite a manual edit.
     pub edited: Option<String>,
 }
 
-/// How a node does with its version.
+/// A node's running configuration version and its health, as polled during a trial.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Condition {
-    /// The version that the node runs.
+    /// Version that the node runs.
     pub version: u64,
-    /// The version that the node could not load, and why.
+    /// Version that the node failed to load, with the error.
     pub failed: Option<(u64, String)>,
-    /// The backend of which too few servers are up since the node runs that version.
+    /// Description of a backend that has too few servers up on the running version.
     pub low: Option<String>,
 }
