@@ -1,4 +1,5 @@
-//! What is kept leads an engine to where all of it leads.
+//! Checks that replaying the compacted journal gives the same engine state as applying every
+//! change.
 #![allow(clippy::unwrap_used)]
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
@@ -24,7 +25,7 @@ fn plan(map: &Path) -> Plan {
     compile(&Arc::new(config), &options).unwrap().0
 }
 
-/// All that commands change, as text.
+/// Renders all engine state that runtime commands can change, for comparison.
 fn seen(plan: &Plan) -> String {
     let mut out = String::new();
     for server in plan.backends.load()[0].servers.load().iter() {
@@ -113,7 +114,8 @@ fn make(plan: &Plan, entries: Vec<(u64, Entry)>) {
     entries.iter().for_each(|(_, entry)| drop(entry.change.settle(plan)));
 }
 
-/// `PROPTEST_CASES` asks for more. A failing case shrinks until it is short, else nobody can read it.
+/// Returns the proptest settings. `PROPTEST_CASES` overrides the case count; generous shrink limits
+/// keep failures readable.
 fn config() -> ProptestConfig {
     let cases = std::env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok());
     ProptestConfig {
@@ -125,8 +127,8 @@ fn config() -> ProptestConfig {
     }
 }
 
-/// Has changes made: all of them by a node that is there all the time, what is kept of them by one that starts at the end, and by
-/// one that is behind after the first `seen_by_all`.
+/// Asserts that three engines converge: one applies every change, one replays the final journal,
+/// and one resumes after the first `seen_by_all` changes.
 fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
     let home = tempfile::tempdir().unwrap();
     let map = home.path().join("a.map");
@@ -145,7 +147,7 @@ fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
             make(&lagging, journal.after(0));
             reached = seen_by_all as u64;
         }
-        // A node that is asked looks first.
+        // The proposing node validates each change first.
         if change.check(&whole).is_err() {
             continue;
         }
@@ -159,7 +161,7 @@ fn lead(changes: Vec<Change>, seen_by_all: usize) -> Result<(), TestCaseError> {
             }
         }
     }
-    // As from a snapshot.
+    // Round-trip the journal, as a snapshot does.
     let stored = postcard::to_allocvec(&journal).unwrap();
     prop_assert_eq!(&postcard::from_bytes::<Journal>(&stored).unwrap(), &journal);
     let fresh = plan(&map);
@@ -182,7 +184,7 @@ proptest! {
     }
 }
 
-/// Cases that have failed.
+/// Regression cases found by the property test.
 #[test]
 fn a_health_that_a_maintenance_ended_is_ended_for_who_did_not_see_the_maintenance() {
     use ServerState::{Disabled, Drain, Enabled, Maint, Ready};

@@ -1,27 +1,28 @@
-//! What the files of the nodes say, section by section, as numbers.
+//! Per-section fingerprints of the nodes' configurations, used to detect drift.
 
 use super::NodeId;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// What all sections of one node may take, in bytes: they are one decision.
+/// Maximum size of one node's section list in bytes, so that it fits in one log entry.
 const MAX_SIZE: usize = 48 << 10;
-/// What is left of those that have no room.
+/// Name of the combined entry for the sections that exceed `MAX_SIZE`.
 const REST: &str = "(all others)";
 
-/// The sections of one node's files.
+/// Fingerprints of one node's configuration sections.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sections {
-    /// The node.
+    /// ID of the node.
     pub node: NodeId,
-    /// The name.
+    /// Name of the node.
     pub name: String,
-    /// Each section, and a number that stands for what it says.
+    /// Fingerprint of each section, by section name.
     pub sections: BTreeMap<String, u64>,
 }
 
 impl Sections {
-    /// Of a node. Those that are too many are one.
+    /// Builds a node's fingerprint list. Sections beyond the size limit are combined into one
+    /// entry.
     pub fn new(node: NodeId, name: String, sections: Vec<(String, u64)>) -> Self {
         let (mut size, mut rest) = (0, 0u64);
         let mut kept = BTreeMap::new();
@@ -42,54 +43,54 @@ impl Sections {
     }
 }
 
-/// The files of all nodes.
+/// Configuration fingerprints of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Files {
     nodes: BTreeMap<NodeId, Sections>,
 }
 
-/// How a section of another node differs.
+/// Kind of difference between a local section and another node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum How {
-    /// It says something else.
+    /// Both nodes have the section, with different content.
     Differs,
-    /// Only this node has it.
+    /// Only this node has the section.
     Missing,
-    /// Only the other has it.
+    /// Only the other node has the section.
     Added,
 }
 
-/// A section that a node does not have as this one has it.
+/// Configuration section that differs between this node and another.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Difference {
-    /// The other node.
+    /// Name of the other node.
     pub node: String,
-    /// The section.
+    /// Name of the section.
     pub section: String,
-    /// How.
+    /// Kind of difference.
     pub how: How,
 }
 
 impl Files {
-    /// Takes in what a node says. One that has the name of another is in its place.
+    /// Stores a node's fingerprints, replacing any entry with the same node name.
     pub(super) fn take(&mut self, said: &Sections) {
         self.nodes.retain(|_, known| known.name != said.name);
         self.nodes.insert(said.node, said.clone());
     }
 
-    /// What a node said last.
+    /// Returns the fingerprints that `node` published last.
     pub fn of(&self, node: NodeId) -> Option<&Sections> {
         self.nodes.get(&node)
     }
 
-    /// Nodes that have said what they have.
+    /// Iterates over the fingerprints of all nodes that have published theirs.
     pub fn nodes(&self) -> impl Iterator<Item = &Sections> {
         self.nodes.values()
     }
 
-    /// What is not alike, seen from one node; of those that count. A node whose file has no proxies, a witness perhaps, has
-    /// nothing that could differ.
+    /// Lists the differences between `own` and the nodes selected by `counts`. Nodes without proxy
+    /// sections, such as witnesses, are skipped.
     pub fn differences(&self, own: &Sections, counts: impl Fn(NodeId) -> bool) -> Vec<Difference> {
         let mut found = Vec::new();
         let others = self.nodes.values().filter(|other| other.node != own.node && counts(other.node));
@@ -138,7 +139,7 @@ mod tests {
         ];
         assert_eq!(found, expected);
         assert!(files.differences(&own, |node| node != NodeId(2)).is_empty());
-        // An emptied node takes the place of the one that it was.
+        // A wiped node has a new ID and replaces its former entry.
         let mut again = said(2, &[("backend a", 1), ("backend b", 2)]);
         again.node = NodeId(7);
         files.take(&again);

@@ -1,15 +1,15 @@
-//! What the cluster says of servers: verdicts on those that are not plainly up. Pure.
+//! Replicated health verdicts. Only servers that are not simply up have one. No I/O.
 
 use super::{NodeId, Outcome};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Most verdicts that are kept. They travel in snapshots.
+/// Maximum number of stored verdicts, which bounds the size of snapshots.
 pub const MAX_VERDICTS: usize = 16_384;
 
-/// A server as it is checked: a digest of backend, server, address and check. Nodes whose files differ in any of these
-/// speak of different things.
+/// Cluster-wide ID of a health check: a hash of backend, server, address and check definition.
+/// Nodes that differ in any of these do not share the check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TargetId(pub u128);
 
@@ -19,24 +19,24 @@ impl fmt::Display for TargetId {
     }
 }
 
-/// What is said of a server.
+/// Health state of a server as agreed by the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Ruling {
-    /// The server is up, or nobody has found anything else.
+    /// The server is up, or no failure has been reported.
     #[default]
     Up,
-    /// The server is up and wants no new sessions (`http-check disable-on-404`).
+    /// The server is up but accepts no new sessions (`http-check disable-on-404`).
     Stopping,
     /// The server is down.
     Down,
-    /// Nodes see it differently: each goes by its own view.
+    /// The nodes disagree, so each uses its own check results.
     Disputed,
-    /// The server has turned too often: it is down until it has been well for a while.
+    /// The server is flapping and is held down until it has passed its checks for a while.
     Held,
 }
 
 impl Ruling {
-    /// The ruling's name, for people and programs.
+    /// Returns the name used in status output and log messages.
     pub fn name(self) -> &'static str {
         match self {
             Self::Up => "up",
@@ -47,7 +47,7 @@ impl Ruling {
         }
     }
 
-    /// True and false where it decides for every node; none where each goes by its own view.
+    /// Returns whether the server is up for all nodes, or `None` if disputed.
     pub fn is_up(self) -> Option<bool> {
         match self {
             Self::Up | Self::Stopping => Some(true),
@@ -57,46 +57,46 @@ impl Ruling {
     }
 }
 
-/// What a check found, as log lines tell it.
+/// Details of a check result, for log messages.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
-    /// The number of its status (`show servers state`).
+    /// Numeric check status, as in `show servers state`.
     pub status: u8,
-    /// A code of the protocol.
+    /// Protocol-level result code, such as the HTTP status.
     pub code: i32,
-    /// A text about it.
+    /// Description of the result.
     pub info: Vec<u8>,
-    /// How long it took, in milliseconds.
+    /// Duration of the check, in milliseconds.
     pub duration: Option<u64>,
 }
 
-/// What was decided of a server.
+/// Committed ruling on a server, with its evidence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdict {
-    /// The ruling.
+    /// Agreed health state.
     pub ruling: Ruling,
-    /// `BACKEND/SERVER`, for people.
+    /// Display name in the form `BACKEND/SERVER`.
     pub name: String,
-    /// The node that found it.
+    /// Node that proposed the verdict.
     pub by: NodeId,
-    /// When, by that node's wall clock: milliseconds since 1970. For people: nothing is decided by it.
+    /// Proposer's wall-clock time in milliseconds since the Unix epoch. For display only.
     pub at: u64,
-    /// The nodes that looked, and whether the server was well for each.
+    /// Nodes that checked the server, each with whether it found the server up.
     pub views: Vec<(NodeId, bool)>,
-    /// What the first of them found.
+    /// Details of a check result that supports the ruling.
     pub found: Found,
 }
 
-/// A verdict and whom it is about.
+/// Proposed verdict on one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finding {
-    /// The server.
+    /// Server that the verdict concerns.
     pub target: TargetId,
-    /// What is said of it.
+    /// Verdict to store.
     pub verdict: Verdict,
 }
 
-/// The verdicts that hold. A server without one is up as far as the cluster knows.
+/// Table of current verdicts. A server without an entry counts as up.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Verdicts {
     all: BTreeMap<TargetId, Verdict>,
@@ -104,12 +104,13 @@ pub struct Verdicts {
 }
 
 impl Verdicts {
-    /// Makes findings true, one by one: one that has no room keeps no other from being true.
+    /// Applies each verdict independently, so that one rejected by a full table does not block the
+    /// rest.
     pub(super) fn apply(&mut self, findings: &[Finding]) -> Outcome {
         let mut refused = 0;
         for Finding { target, verdict } in findings {
             let known = self.all.get(target);
-            // Two nodes may find the same at once.
+            // Two nodes may propose the same verdict concurrently.
             let same = known.map_or(verdict.ruling == Ruling::Up, |known| {
                 known.ruling == verdict.ruling && known.views == verdict.views
             });
@@ -134,27 +135,27 @@ impl Verdicts {
         }
     }
 
-    /// There is no room for another.
+    /// Returns whether the table holds `MAX_VERDICTS` entries.
     pub fn is_full(&self) -> bool {
         self.all.len() >= MAX_VERDICTS
     }
 
-    /// Counts changes.
+    /// Returns a counter that increases with every change to the table.
     pub fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// What is said of a server.
+    /// Returns the verdict on `target`, or `None` if it is up.
     pub fn get(&self, target: TargetId) -> Option<&Verdict> {
         self.all.get(&target)
     }
 
-    /// The verdicts from a server on, in their order.
+    /// Iterates over the verdicts in ID order, starting at `first`.
     pub fn from(&self, first: TargetId) -> impl Iterator<Item = (TargetId, &Verdict)> {
         self.all.range(first..).map(|(target, verdict)| (*target, verdict))
     }
 
-    /// All that are not plainly up.
+    /// Iterates over all verdicts in ID order.
     pub fn iter(&self) -> impl Iterator<Item = (TargetId, &Verdict)> {
         self.all.iter().map(|(target, verdict)| (*target, verdict))
     }
@@ -193,7 +194,7 @@ mod tests {
         let mut verdicts = Verdicts::default();
         let all: Vec<_> = (0..MAX_VERDICTS as u128).map(|target| finding(target, Ruling::Down)).collect();
         assert_eq!(verdicts.apply(&all), Outcome::Done);
-        // What has room is true, whatever has none.
+        // Verdicts that fit are applied even though another in the batch is rejected.
         let more = [finding(u128::MAX, Ruling::Down), finding(0, Ruling::Up), finding(1, Ruling::Disputed)];
         assert!(matches!(verdicts.apply(&more), Outcome::Refused(_)));
         assert_eq!((verdicts.get(TargetId(u128::MAX)), verdicts.get(TargetId(0))), (None, None));

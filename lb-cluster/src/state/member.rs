@@ -1,11 +1,11 @@
-//! The nodes of a cluster.
+//! Identity and address of cluster nodes.
 
 use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// What Raft knows a node by: random, made with its data-dir and lost with it, so that a node that forgot its votes
-/// can never be taken for the one that gave them.
+/// Raft node ID. It is random and lives in the data directory, so a node that has lost its votes
+/// can never be mistaken for the node that cast them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NodeId(pub u64);
 
@@ -21,14 +21,14 @@ impl From<u64> for NodeId {
     }
 }
 
-/// What the configuration says of a node (`node NAME ADDRESS:PORT [witness]`).
+/// A node's configuration entry (`node NAME ADDRESS:PORT [witness]`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// The name, which its certificate carries.
+    /// Node name, which must appear in its certificate.
     pub name: String,
-    /// Where it listens for the others, and what its connections come from.
+    /// Address on which the node listens. Its outgoing connections use the same IP address.
     pub address: SocketAddr,
-    /// It votes, carries no traffic, and never holds an address.
+    /// Whether the node is a witness, which votes but carries no traffic and never holds a VIP.
     pub witness: bool,
 }
 

@@ -1,6 +1,7 @@
-//! What all nodes know alike: who holds the addresses, what operators changed at run time, and what servers were found
-//! to be. Pure: a decision goes in, an outcome comes out, and the same decisions in the same order give the same state on
-//! every node.
+//! The replicated state machine: VIP holder, runtime API changes and server health verdicts.
+//!
+//! It is deterministic and performs no I/O, so the same log entries produce the same state on every
+//! node.
 
 mod files;
 mod health;
@@ -19,42 +20,42 @@ pub use requests::Requests;
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// What the cluster decides: one entry of its log.
+/// Payload of one Raft log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Decision {
-    /// An operator changes something on every node.
+    /// Runtime API change to apply on every node.
     Change(Box<Proposal>),
-    /// A leader took the addresses.
+    /// The leader acquired the VIPs.
     Acquired(Tenure),
-    /// It let go of them by its own will.
+    /// The holder released the VIPs.
     Released(Tenure),
-    /// It is about to give them to a node that is preferred.
+    /// The holder is about to hand the VIPs to a preferred node.
     Yielded(Tenure),
-    /// What a node's files say.
+    /// Fingerprints of one node's configuration sections.
     Sections(Sections),
-    /// Servers were found to be other than they were known to be.
+    /// New health verdicts on servers.
     Health(Vec<Finding>),
 }
 
-/// Who holds the addresses, and since which term.
+/// A node's period as VIP holder, identified by its Raft term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenure {
-    /// The holder.
+    /// Node that holds the VIPs.
     pub node: NodeId,
-    /// The term in which it leads.
+    /// Raft term in which the node is leader and holder.
     pub term: u64,
 }
 
-/// What became of a decision.
+/// Result of applying a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
-    /// The state is now as it says.
+    /// The entry was applied.
     Done,
-    /// The state is as before, on every node, and why.
+    /// The entry was rejected on every node, for the given reason.
     Refused(String),
 }
 
-/// The replicated state.
+/// State replicated on all nodes through the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct State {
     holder: Option<Tenure>,
@@ -62,17 +63,17 @@ pub struct State {
     yields: u32,
     journal: Journal,
     requests: Requests,
-    /// The latest changes, for people.
+    /// Audit history of recent runtime API changes.
     told: VecDeque<Told>,
     files: Files,
     health: Verdicts,
 }
 
-/// How many of the latest changes are told.
+/// Maximum number of changes in the audit history.
 const TOLD: usize = 256;
 
 impl State {
-    /// Makes a decision true, which is that entry of the log.
+    /// Applies the log entry at `index`.
     pub fn apply(&mut self, index: u64, decision: &Decision) -> Outcome {
         match decision {
             Decision::Change(proposal) => self.change(index, proposal),
@@ -95,7 +96,7 @@ impl State {
         }
     }
 
-    /// What comes a second time has been decided.
+    /// Applies a runtime API change. A duplicate request returns its original outcome.
     fn change(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         if let Some((_, outcome)) = self.requests.known(proposal.id) {
             return outcome.clone();
@@ -116,7 +117,8 @@ impl State {
         outcome
     }
 
-    /// Terms of holders only rise: what an old leader says late changes nothing.
+    /// Records a new VIP holder. Terms must increase, so a late entry from an old leader is
+    /// rejected.
     fn acquire(&mut self, tenure: Tenure) -> Outcome {
         match self.last {
             Some(last) if last == tenure && self.holder == Some(tenure) => Outcome::Done,
@@ -132,32 +134,33 @@ impl State {
         }
     }
 
-    /// Who is known to hold the addresses. A node that died is still named here until another took them.
+    /// Returns the recorded VIP holder. A crashed holder stays recorded until another node acquires
+    /// the VIPs.
     pub fn holder(&self) -> Option<Tenure> {
         self.holder
     }
 
-    /// How often a holder gave the addresses to a preferred node.
+    /// Returns the number of VIP handovers to a preferred node.
     pub fn yields(&self) -> u32 {
         self.yields
     }
 
-    /// What the nodes' files say.
+    /// Returns the configuration fingerprints of all nodes.
     pub fn files(&self) -> &Files {
         &self.files
     }
 
-    /// What is said of servers.
+    /// Returns the health verdicts on servers.
     pub fn health(&self) -> &Verdicts {
         &self.health
     }
 
-    /// The latest changes, oldest first.
+    /// Iterates over the audit history of recent changes, oldest first.
     pub fn told(&self) -> impl Iterator<Item = &Told> {
         self.told.iter()
     }
 
-    /// What operators changed, as a node that comes late has to repeat it.
+    /// Returns the journal of runtime API changes that a starting or lagging node must replay.
     pub fn changes(&self) -> &Journal {
         &self.journal
     }

@@ -1,54 +1,54 @@
-//! A change that a node asks the others to agree on.
+//! Runtime API changes as proposed to the cluster, and their descriptions for the audit history.
 
 use super::NodeId;
 use lb_core::admin::{By, Change, PatternEdit, ServerState};
 use serde::{Deserialize, Serialize};
 
-/// What names one request among all: it may arrive more than once, and counts once.
+/// Cluster-wide unique ID of a request, used to deduplicate retries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RequestId {
-    /// The node that was asked.
+    /// Node that received the command.
     pub node: NodeId,
-    /// Which of its lives: a number that is made at its start.
+    /// Incarnation of that node, generated at each start.
     pub life: u64,
-    /// Which request of that life.
+    /// Sequence number within the incarnation.
     pub number: u64,
 }
 
-/// A change, and what goes with it.
+/// Runtime API change with the metadata needed to replicate it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// The request.
+    /// ID for deduplication.
     pub id: RequestId,
-    /// All requests of that life below this number are over, whatever became of them.
+    /// All requests of the same incarnation below this number have completed, successfully or not.
     pub floor: u64,
-    /// What changes.
+    /// Change to apply.
     pub change: Change,
-    /// What the file of that node says about it ([`Change::base`]).
+    /// Fingerprint of the affected setting in the proposer's configuration ([`Change::base`]).
     pub base: u64,
-    /// The session that asked for it.
+    /// Runtime API session that issued the command.
     pub by: By,
-    /// When, in milliseconds since 1970 by that node's clock.
+    /// Proposer's wall-clock time in milliseconds since the Unix epoch.
     pub at: u64,
 }
 
-/// A change as it is told: no value that may be a secret.
+/// Entry of the audit history. It contains no values that could be secret.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
-    /// When, in milliseconds since 1970.
+    /// Time of the change, in milliseconds since the Unix epoch.
     pub at: u64,
-    /// The node that was asked.
+    /// Node that received the command.
     pub node: NodeId,
-    /// The session that asked for it.
+    /// Runtime API session that issued the command.
     pub by: By,
-    /// What changed.
+    /// Description of the change.
     pub what: String,
 }
 
-/// The longest text of one change.
+/// Maximum length of a change description, in characters.
 const LONGEST: usize = 200;
 
-/// What a change does, for people. Patterns, values, and what servers and agents are told stay out.
+/// Describes a change for operators, omitting patterns, values, server arguments and agent strings.
 pub fn describe(change: &Change) -> String {
     let of = change.server().map_or_else(String::new, |(backend, server)| format!("{backend}/{server}"));
     let mut text = match change {

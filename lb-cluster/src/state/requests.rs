@@ -1,14 +1,14 @@
-//! What became of requests that may come again, since who asked has heard nothing.
+//! Deduplication of proposals that are retried because their response was lost.
 
 use super::{NodeId, Outcome, Proposal, RequestId};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
-/// Lives of nodes that are remembered; of each, requests whose outcome is.
+/// Maximum number of node incarnations tracked, and (below) of outcomes kept for each.
 const LIVES: usize = 32;
 const REQUESTS: usize = 512;
 
-/// Outcomes, as long as they may be asked for.
+/// Outcomes of recent requests, kept while the requests may still be retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Requests {
     lives: BTreeMap<(NodeId, u64), Life>,
@@ -16,25 +16,26 @@ pub struct Requests {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Life {
-    /// The entry of the log that it was last heard by.
+    /// Log index of this incarnation's most recent request.
     heard: u64,
-    /// Requests below this number are over.
+    /// Requests below this number have completed.
     floor: u64,
     done: BTreeMap<u64, (u64, Outcome)>,
 }
 
 impl Requests {
-    /// The entry of the log that a request was decided by, and its outcome.
+    /// Returns the log index and outcome of a request that was already applied.
     pub fn known(&self, id: RequestId) -> Option<&(u64, Outcome)> {
         self.lives.get(&(id.node, id.life))?.done.get(&id.number)
     }
 
-    /// Nobody waits for it any more, whatever became of it: a copy of it was on its way for long.
+    /// Returns whether the proposer has finished with the request, so that this copy is a stale
+    /// duplicate.
     pub fn is_over(&self, id: RequestId) -> bool {
         self.lives.get(&(id.node, id.life)).is_some_and(|life| id.number < life.floor)
     }
 
-    /// Remembers what became of a request, and forgets those that nobody waits for.
+    /// Records a request's outcome and discards those that can no longer be retried.
     pub fn note(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
         let id = proposal.id;
         let life = self.lives.entry((id.node, id.life)).or_default();

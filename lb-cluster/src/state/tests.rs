@@ -86,7 +86,7 @@ fn a_list_keeps_what_counts() {
         let entries = pairs.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned())));
         patterns(PatternEdit::Add { version: None, entries: entries.collect() })
     };
-    // What was added is there until something else is done to its key.
+    // Adding an entry again is a no-op until another edit touches its key.
     let (one, other) = (pairs(&[("a", "1"), ("a", "2")]), pairs(&[("b", "1")]));
     let both = pairs(&[("b", "1"), ("a", "2"), ("b", "1")]);
     assert_eq!(journal(&[one.clone(), other.clone(), both]), [one.clone(), other.clone()]);
@@ -123,7 +123,7 @@ fn a_request_that_comes_again_is_decided_once() {
     let ask = |number, weight_of| Decision::Change(Box::new(proposal(number, &weight("a", weight_of))));
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
     assert_eq!(state.apply(2, &ask(2, 6)), Outcome::Done);
-    // It was on its way while another took over.
+    // A retry of the first request arrives late, after a leader change.
     assert_eq!(state.apply(3, &ask(1, 5)), Outcome::Done);
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
@@ -138,7 +138,7 @@ fn a_request_that_is_over_is_not_made_again() {
     };
     assert_eq!(state.apply(1, &ask(1, 5)), Outcome::Done);
     assert_eq!(state.apply(2, &ask(2, 6)), Outcome::Done);
-    // Who asked for it has an answer; a copy of it was still on its way.
+    // A delayed duplicate arrives after the proposer has received its response.
     assert!(matches!(state.apply(3, &ask(1, 5)), Outcome::Refused(why) if why.contains("over")));
     let kept: Vec<_> = state.changes().after(0).into_iter().map(|(_, entry)| entry.change).collect();
     assert_eq!((kept, state.told().count()), (vec![weight("a", 6)], 2));
@@ -162,7 +162,7 @@ fn servers_that_came_by_a_command_leave_nothing_but_a_memory() {
     assert!(matches!(journal.record(3, &proposal(3, &add(&[]))), Outcome::Refused(_)));
     journal.record(4, &proposal(4, &delete));
     assert!(journal.holds(&delete) && journal.size() == (0, 0) && journal.reaches(0));
-    // Who is behind hears of it.
+    // A lagging node still receives the deletion.
     assert_eq!(journal.after(2).into_iter().map(|(_, entry)| entry.change).collect::<Vec<_>>(), [delete]);
     assert!(journal.after(4).is_empty());
 }
@@ -196,7 +196,8 @@ fn only_the_holder_of_the_same_term_releases() {
 }
 
 proptest! {
-    /// I3: whatever is proposed, in whatever order, the terms of those who were let hold only rise.
+    /// Invariant I3: for any sequence of proposals, the terms of accepted VIP holders strictly
+    /// increase.
     #[test]
     fn terms_of_acquisitions_rise(proposals in prop::collection::vec((0..3u64, 0..20u64, any::<bool>()), 0..60)) {
         let mut state = State::default();

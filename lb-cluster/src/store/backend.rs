@@ -1,4 +1,5 @@
-//! The file under redb: room reserved ahead, and a seal over the one part of it that redb does not sum up.
+//! redb storage backend that preallocates disk space and checksums the header, the only part that
+//! redb leaves unprotected.
 
 use redb::backends::FileBackend;
 use redb::{BackendError, StorageBackend};
@@ -11,48 +12,50 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What is reserved on disk before it is needed, so that a full disk does not meet a vote.
+/// Minimum disk space preallocated, so that a vote can be stored even when the disk is full.
 pub(super) const RESERVED: u64 = 16 << 20;
-/// redb's header: it names the commit that counts by one bit, under no checksum. Were that bit to turn, the file would
-/// be read as it was one commit ago, vote and all.
+/// Size of redb's header. One bit in it, not covered by a checksum, selects the current commit; if
+/// it flipped, the file and its vote would revert by one commit.
 const HEADER: usize = 320;
-/// The seal follows the header, in padding that redb never reads, and in the same sector.
+/// Size of the header plus its checksum. The checksum occupies padding that redb never reads, in
+/// the same sector.
 const SEALED: usize = HEADER + size_of::<u64>();
 
-/// Room on the disk for the file: for what it is now, and if there is any, for what it is about to grow to.
+/// Disk space preallocated for the file's current size and, if available, its next growth.
 #[derive(Debug)]
 pub(super) struct Room {
     file: File,
-    /// Bytes that are reserved, from the file's beginning.
+    /// Number of bytes preallocated from the start of the file.
     reserved: AtomicU64,
-    /// The longest value that may be written next, in bytes.
+    /// Maximum size of the next value written, in bytes.
     longest: AtomicU64,
     is_tight: AtomicBool,
 }
 
 impl Room {
-    /// The disk is full: what is reserved may not do for the next growth.
+    /// Returns whether preallocation for the next growth failed because the disk is full.
     pub(super) fn is_tight(&self) -> bool {
         self.is_tight.load(Ordering::Relaxed)
     }
 
-    /// Reserves room for a value that may be so long.
+    /// Preallocates space for a value of up to `longest` bytes.
     pub(super) fn expect(&self, longest: u64) {
         self.longest.store(longest, Ordering::Relaxed);
-        // An error here is one of room that is not needed yet.
+        // Errors are ignored because the space is not needed yet.
         let _ = self.file.metadata().map(|file| self.look_ahead(file.len()));
     }
 
-    /// For a file of this length.
+    /// Preallocates space for a file of `length` bytes and its next growth.
     fn reserve(&self, length: u64) -> io::Result<()> {
-        // A file that was cut has lost what was reserved behind its end.
+        // Truncating the file also frees the space preallocated beyond its end.
         self.reserved.store(length.max(RESERVED), Ordering::Relaxed);
         reserve(&self.file, length)?;
         self.look_ahead(length);
         Ok(())
     }
 
-    /// redb doubles its file, or adds two pages of the size that it needs; a page holds a whole value, and is a power of two.
+    /// Preallocates for the next growth. redb doubles the file or adds two pages, where a page is a
+    /// power of two that holds a whole value.
     fn look_ahead(&self, length: u64) {
         let page = self.longest.load(Ordering::Relaxed).next_power_of_two().saturating_mul(2);
         let next = length.saturating_add(length.max(page.saturating_mul(2)));
@@ -68,7 +71,7 @@ impl Room {
     }
 }
 
-/// A file whose header is sealed.
+/// File backend that adds a checksum to redb's header.
 #[derive(Debug)]
 pub(super) struct Sealed {
     backend: FileBackend,
@@ -76,18 +79,18 @@ pub(super) struct Sealed {
 }
 
 impl Sealed {
-    /// Makes a file that is not there.
+    /// Creates a new file.
     ///
     /// # Errors
-    /// The file cannot be made.
+    /// Fails if the file exists or cannot be created.
     pub(super) fn create(path: &Path) -> io::Result<Self> {
         Self::new(OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?)
     }
 
-    /// Opens a file that is there, and checks the seal.
+    /// Opens an existing file and verifies its header checksum.
     ///
     /// # Errors
-    /// The file cannot be opened; or the seal is broken, which is `InvalidData`.
+    /// Fails if the file cannot be opened, or with `InvalidData` if the checksum does not match.
     pub(super) fn open(path: &Path) -> io::Result<Self> {
         let file = OpenOptions::new().read(true).write(true).open(path)?;
         let damaged = |what: &str| io::Error::new(io::ErrorKind::InvalidData, what);
@@ -111,13 +114,13 @@ impl Sealed {
         Ok(Self { backend, room })
     }
 
-    /// The file's room.
+    /// Returns the file's space reservation.
     pub(super) fn room(&self) -> Arc<Room> {
         Arc::clone(&self.room)
     }
 }
 
-/// A header with its seal.
+/// Returns `header` followed by its checksum.
 fn seal(header: &[u8]) -> [u8; SEALED] {
     let mut sealed = [0; SEALED];
     sealed[..HEADER].copy_from_slice(header);
@@ -125,7 +128,8 @@ fn seal(header: &[u8]) -> [u8; SEALED] {
     sealed
 }
 
-/// Reserves room for the file and what it may grow to. File systems that cannot reserve are taken as they are.
+/// Preallocates `length` bytes, or at least `RESERVED`. Succeeds without effect if the file system
+/// lacks `fallocate`.
 fn reserve(file: &File, length: u64) -> io::Result<()> {
     use nix::errno::Errno;
     use nix::fcntl::{FallocateFlags, fallocate};

@@ -1,4 +1,4 @@
-//! The data-dir: made when it is missing, and one process's at a time.
+//! The data directory, created on demand and locked by one process at a time.
 
 use super::Error;
 use nix::fcntl::{Flock, FlockArg};
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 
 const LOCK: &str = "lock";
 
-/// A data-dir that is ours for as long as this lives.
+/// Data directory, exclusively locked until this value is dropped.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
@@ -17,10 +17,10 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Makes it when it is missing, readable by its owner alone, and locks it.
+    /// Creates the directory with mode 0700 if it is missing, and locks it.
     ///
     /// # Errors
-    /// The folder cannot be made or written, or another process has it.
+    /// Fails if the directory cannot be created or written, or another process holds the lock.
     pub fn open(path: &Path) -> Result<Self, Error> {
         let failed = |source: io::Error| Error::Io { path: path.to_owned(), source };
         DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(failed)?;
@@ -38,12 +38,12 @@ impl Directory {
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
-    /// Where it is.
+    /// Returns the directory's path.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// A new node's id: random, never 0.
+    /// Generates a random, non-zero node ID.
     pub(super) fn new_id(&self) -> Result<Vec<u8>, Error> {
         let random = || getrandom::u64().map_err(|error| io::Error::other(error.to_string()));
         let id = random().map_err(|source| Error::Io { path: self.path.clone(), source })?;

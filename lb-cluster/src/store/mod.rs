@@ -1,9 +1,10 @@
-//! What a node must never forget: its id, its vote, its log. One redb file in the data-dir, which knows nothing of
-//! Raft: facts and numbered entries are bytes here.
+//! Durable storage of a node's ID, vote and log, in one redb file in the data directory. Metadata
+//! values and log entries are opaque bytes to this module.
 //!
-//! A node that lost its vote may give a second one in the same term, and two leaders are two holders of one address.
-//! So every commit is flushed in two phases (the file never points at pages that are not on disk yet), all checksums
-//! are verified at start, and a damaged file is a node that does not start.
+//! A node that lost its vote could vote twice in one term, producing two leaders and thus two VIP
+//! holders. Commits are therefore flushed in two phases, so that the file never references
+//! unwritten pages. All checksums are verified at start-up, and a corrupt file prevents the node
+//! from starting.
 
 mod backend;
 mod directory;
@@ -26,59 +27,59 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const FILE: &str = "log.redb";
 const FACTS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("facts");
 const LOG: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("log");
-/// How the bytes of facts and entries are to be read. A file of a later format is refused.
+/// Version of the on-disk encoding. Files with a later version are rejected.
 const FORMAT: u8 = 1;
-/// What redb may keep of the file in memory. Everything is read once, at start.
+/// Size of redb's cache in bytes. It can be small because the file is read only once, at start-up.
 const CACHE: usize = 1 << 20;
 
-/// Why a store cannot be used.
+/// Error opening, reading or writing the store.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Another process has it open.
+    /// Another process holds the lock.
     #[error("'{}' is in use by another process.", path.display())]
     Locked {
-        /// The data-dir.
+        /// Path of the locked data directory or file.
         path: PathBuf,
     },
-    /// The operating system refused.
+    /// A file system operation failed.
     #[error("'{}': {source}.", path.display())]
     Io {
-        /// What it refused.
+        /// Path that the operation accessed.
         path: PathBuf,
-        /// How.
+        /// Underlying I/O error.
         source: io::Error,
     },
-    /// The bytes are not those that were written.
+    /// The file is corrupt.
     #[error(
         "'{}' is damaged ({what}). The node may have forgotten a vote, so it does not start: move its data-dir away, \
          and let it join as a new node in place of the old one.", path.display()
     )]
     Damaged {
-        /// The file.
+        /// Path of the database file.
         path: PathBuf,
-        /// What was found.
+        /// Description of the corruption.
         what: String,
     },
-    /// A later version wrote it.
+    /// The file was written by a later version of lb.
     #[error("'{}' was written by a later version (format {found}, known is {FORMAT}).", path.display())]
     Format {
-        /// The file.
+        /// Path of the database file.
         path: PathBuf,
-        /// The format of the file.
+        /// Format version found in the file.
         found: u8,
     },
-    /// Reading or writing failed.
+    /// A database read or write failed.
     #[error("'{}': {source}.", path.display())]
     Database {
-        /// The file.
+        /// Path of the database file.
         path: PathBuf,
-        /// How.
+        /// Underlying redb error.
         source: redb::Error,
     },
 }
 
 impl Error {
-    /// The disk is full, or the quota used up: it may have room later.
+    /// Returns whether the disk is full or the quota is exceeded, which may be temporary.
     pub fn is_for_want_of_room(&self) -> bool {
         let source = match self {
             Self::Io { source, .. } | Self::Database { source: redb::Error::Io(source), .. } => source,
@@ -88,72 +89,73 @@ impl Error {
     }
 }
 
-/// Single values. The numbers are the file's format.
+/// Key of a metadata value. The discriminants are part of the file format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Fact {
-    /// [`FORMAT`].
+    /// File format version ([`FORMAT`]).
     Format = 0,
-    /// The node's random id.
+    /// The node's random ID.
     Node = 1,
-    /// The last vote.
+    /// The node's last Raft vote.
     Vote = 2,
-    /// What is known to be committed.
+    /// ID of the last log entry known to be committed.
     Committed = 3,
-    /// The last entry that was purged.
+    /// ID of the last purged log entry.
     Purged = 4,
-    /// The state at some point of the log.
+    /// Latest snapshot of the state machine.
     Snapshot = 5,
-    /// The election timeout that the last life of this node ran with.
+    /// Maximum election timeout of the node's previous run, which determines its quarantine.
     Election = 6,
 }
 
-/// A change of the file.
+/// Single write operation on the store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Write {
-    /// A fact gets a value.
+    /// Durably sets a metadata value.
     Set(Fact, Vec<u8>),
-    /// A fact that may be forgotten gets a value: it is on disk with the next change that is flushed.
+    /// Sets a metadata value without flushing. It becomes durable with the next flushed write.
     Note(Fact, Vec<u8>),
-    /// An entry at the end of the log.
+    /// Appends a log entry with the given index.
     Append(u64, Vec<u8>),
-    /// This entry and all later ones go.
+    /// Deletes the entry with this index and all later ones.
     Truncate(u64),
-    /// This entry and all earlier ones go.
+    /// Deletes the entry with this index and all earlier ones.
     Purge(u64),
 }
 
-/// All that a file says.
+/// Complete contents of a store, read at start-up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Contents {
-    /// Facts by their number.
+    /// Metadata values, keyed by `Fact` discriminant.
     pub facts: BTreeMap<u8, Vec<u8>>,
-    /// The log, without a gap.
+    /// Log entries by index, without gaps.
     pub log: BTreeMap<u64, Vec<u8>>,
 }
 
 impl Contents {
-    /// A fact's value.
+    /// Returns the metadata value stored under `fact`.
     pub fn fact(&self, fact: Fact) -> Option<&[u8]> {
         self.facts.get(&(fact as u8)).map(Vec::as_slice)
     }
 }
 
-/// The open file.
+/// Open database file of a node.
 #[derive(Debug)]
 pub struct Store {
     path: PathBuf,
     room: Arc<Room>,
-    /// Bytes of the last snapshot and of all entries since: the next one is no longer.
+    /// Size of the last snapshot plus all entries since, in bytes: an upper bound for the next
+    /// snapshot.
     growing: AtomicU64,
     database: Database,
 }
 
 impl Store {
-    /// Opens a data-dir's file, or makes it, and verifies all of it.
+    /// Opens or creates the database in `directory` and verifies its entire contents.
     ///
     /// # Errors
-    /// The file cannot be read or written, is damaged, or of a later format.
+    /// Fails if the file is inaccessible or corrupt, or has a later format.
     pub fn open(directory: &Directory) -> Result<(Self, Contents), Error> {
         let path = directory.path().join(FILE);
         if !path.try_exists().map_err(|error| refusal(&path, error))? {
@@ -168,25 +170,27 @@ impl Store {
         Ok((store, contents))
     }
 
-    /// Opens a file again that this process has had open, and verified.
+    /// Reopens a file that this process has already verified.
     fn open_again((path, growing): (PathBuf, u64)) -> Result<Self, Error> {
         let store = Self::on(Sealed::open(&path), path)?;
         store.growing.store(growing, Ordering::Relaxed);
         Ok(store)
     }
 
-    /// The disk is full, and what is reserved may not do for much more.
+    /// Tries to reserve space for the next growth and returns true if the disk is too full for
+    /// that.
     fn is_tight(&self) -> bool {
         self.room.expect(self.growing.load(Ordering::Relaxed));
         self.room.is_tight()
     }
 
-    /// Closes the file; gives what it takes to open it again.
+    /// Closes the file and returns the argument for `open_again`.
     fn close(self) -> (PathBuf, u64) {
         (self.path, self.growing.into_inner())
     }
 
-    /// Makes the file under another name first: one that is there under its own is whole, or was damaged.
+    /// Creates the database under a temporary name and renames it, so that an incomplete file
+    /// always means corruption.
     fn create(directory: &Directory, path: &Path) -> Result<(), Error> {
         let unfinished = path.with_extension("new");
         match fs::remove_file(&unfinished) {
@@ -225,7 +229,7 @@ impl Store {
         Ok(contents)
     }
 
-    /// What checksums cannot tell.
+    /// Checks the invariants that checksums do not cover: format, node ID and log contiguity.
     fn verify(&self, contents: &Contents) -> Result<(), Error> {
         let damaged = |what: &str| Err(Error::Damaged { path: self.path.clone(), what: what.to_owned() });
         match contents.fact(Fact::Format) {
@@ -242,11 +246,11 @@ impl Store {
         if gap { damaged("entries of the log are missing") } else { Ok(()) }
     }
 
-    /// Makes changes, all or none, and returns when they are on disk.
+    /// Applies `writes` atomically and returns once they are on disk.
     ///
     /// # Errors
-    /// The disk failed, or has no room. What was asked for may or may not be there at the next start; the store takes
-    /// no more changes in this life.
+    /// Fails if the disk fails or is full. The writes may or may not survive a restart, and the
+    /// store accepts no more until it is reopened.
     pub fn commit(&self, writes: &[Write]) -> Result<(), Error> {
         for write in writes {
             match write {
@@ -288,7 +292,7 @@ impl Store {
     }
 }
 
-/// An error of opening a path.
+/// Converts an I/O error on `path` to a store error.
 fn refusal(path: &Path, source: io::Error) -> Error {
     match source.kind() {
         io::ErrorKind::InvalidData => Error::Damaged { path: path.to_owned(), what: source.to_string() },
@@ -296,7 +300,8 @@ fn refusal(path: &Path, source: io::Error) -> Error {
     }
 }
 
-/// An error of redb: damage is told apart, since it calls for something else than a full disk.
+/// Converts a redb error, distinguishing corruption, which needs a different remedy from a full
+/// disk.
 fn failure(path: &Path, source: redb::Error) -> Error {
     match source {
         redb::Error::Corrupted(what) => Error::Damaged { path: path.to_owned(), what },

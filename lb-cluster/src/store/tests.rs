@@ -10,7 +10,7 @@ fn open(path: &Path) -> Result<Contents, Error> {
     Store::open(&Directory::open(path)?).map(|(_, contents)| contents)
 }
 
-/// A data-dir as a node that voted leaves it.
+/// Populates a data directory with a vote and log entries, and returns its contents.
 fn written(path: &Path) -> Contents {
     let (store, _) = Store::open(&Directory::open(path).unwrap()).unwrap();
     for index in 1..=40 {
@@ -58,7 +58,8 @@ fn room_is_reserved_ahead() {
     assert!(reserved >= super::backend::RESERVED, "{reserved}");
 }
 
-/// Whatever byte turns: the file is refused, or says what it said. It never says what it said one commit before.
+/// After any bit flip, the file is either rejected or unchanged in content. It never reverts to the
+/// previous commit.
 #[test]
 fn a_byte_that_turned_is_refused_or_changes_nothing() {
     let dir = tempfile::tempdir().unwrap();
@@ -67,7 +68,7 @@ fn a_byte_that_turned_is_refused_or_changes_nothing() {
     let sound = fs::read(&file).unwrap();
     let live = sound.len() - sound.iter().rev().take_while(|byte| **byte == 0).count();
     let mut refused = 0;
-    // All of the header, then bytes spread over all that was ever written.
+    // Sample the header densely and the rest of the written data sparsely.
     for at in (0..400).step_by(3).chain([9]).chain((400..live).step_by(997)) {
         let mut bytes = sound.clone();
         bytes[at] ^= 1 << (at % 8);
@@ -95,7 +96,7 @@ fn every_byte_of_the_vote_is_guarded() {
         fs::write(&file, &bytes).unwrap();
         matches!(open(dir.path()), Err(Error::Damaged { .. }))
     });
-    // Old pages keep old copies, which do not count.
+    // Obsolete pages contain stale copies of the vote; only the live one matters.
     assert_eq!(damaged.count(), 1);
 }
 
@@ -166,7 +167,7 @@ async fn the_thread_writes_in_order_and_ends_with_its_last_handle() {
     assert_eq!(contents.log.len(), 399);
 }
 
-/// A file system of 20 MB that is full, where this process may mount one.
+/// Uses a full 20 MB tmpfs. Skipped if this process may not mount one.
 #[tokio::test]
 async fn a_full_disk_is_waited_for() {
     let dir = tempfile::tempdir().unwrap();
@@ -205,7 +206,7 @@ async fn a_full_disk_is_waited_for() {
     assert_eq!(contents.unwrap().log.len(), 5_000);
 }
 
-/// A file system of 24 MB that becomes full: what may be refused is, before a vote has no room.
+/// On a full 24 MB tmpfs, proposals are rejected while there is still space for votes.
 #[tokio::test]
 async fn a_full_disk_has_room_for_votes() {
     let dir = tempfile::tempdir().unwrap();
@@ -240,7 +241,7 @@ async fn a_full_disk_has_room_for_votes() {
     let told: Vec<_> = events.list().iter().map(|event| event.text.clone()).collect();
     assert_eq!(told.len(), 2, "{told:?}");
     drop((writer, directory));
-    // The thread has the file open for a moment longer.
+    // The writer thread may keep the file open briefly.
     while !run(&["umount", folder]) {
         tokio::time::sleep(std::time::Duration::from_millis(10)).await;
     }

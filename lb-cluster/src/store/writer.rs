@@ -1,4 +1,4 @@
-//! A thread that writes: flushing a disk may take long, and heartbeats must not wait for it.
+//! Writer thread for the store, so that slow disk flushes do not delay heartbeats.
 
 use super::{Error, Store, Write};
 use crate::events::Events;
@@ -12,16 +12,16 @@ use std::thread;
 use std::time::{Duration, Instant};
 use tokio::sync::mpsc;
 
-/// Jobs that may wait for the disk before the next one has to.
+/// Number of write jobs that can be queued before callers have to wait.
 const QUEUE: usize = 256;
 
-/// How often a full disk is looked at again.
+/// Interval between write attempts while the disk is full.
 const AGAIN: Duration = Duration::from_millis(200);
 
-/// Told when a job is on disk, or that it never will be.
+/// Callback invoked when a job is on disk or has failed.
 pub type Done = Box<dyn FnOnce(Result<(), io::Error>) + Send>;
 
-/// Since when the disk has been at its present change.
+/// Start time of the write in progress, if any.
 type Busy = Arc<Mutex<Option<Instant>>>;
 
 struct Job {
@@ -29,23 +29,24 @@ struct Job {
     done: Done,
 }
 
-/// Hands changes to the thread. They are made in the order of the calls; those that wait together are flushed together.
+/// Handle that submits writes to the writer thread. Writes are applied in call order, and queued
+/// ones share a flush.
 #[derive(Clone, Debug)]
 pub struct Writer {
     jobs: mpsc::Sender<Job>,
     busy: Busy,
-    /// The node ends: a full disk is waited for no longer.
+    /// Set at shutdown to stop waiting for disk space.
     ending: Arc<AtomicBool>,
-    /// The disk is full, and what is reserved is for what must not fail.
+    /// Set while the disk is full and the preallocated space is kept for essential writes.
     tight: Arc<AtomicBool>,
 }
 
 impl Writer {
-    /// Starts the thread, which says in `events` when the disk is full. It ends when the last clone of this is gone and all
-    /// is written.
+    /// Spawns the writer thread, which reports a full disk to `events`. It exits once all handles
+    /// are dropped and the queue is empty.
     ///
     /// # Errors
-    /// No thread can be started.
+    /// Fails if the thread cannot be spawned.
     pub fn start(store: Store, events: Events) -> io::Result<Self> {
         let (writer, mut work) = Self::new();
         let tight = Arc::clone(&writer.tight);
@@ -67,7 +68,7 @@ impl Writer {
         Ok(writer)
     }
 
-    /// A writer whose work somebody else does.
+    /// Creates a writer without a thread. The caller processes the returned queue.
     pub(crate) fn new() -> (Self, Work) {
         let (jobs, queue) = mpsc::channel(QUEUE);
         let (busy, ending) = (Busy::default(), Arc::<AtomicBool>::default());
@@ -75,17 +76,17 @@ impl Writer {
         (Self { jobs, busy, ending, tight: Arc::default() }, work)
     }
 
-    /// Has changes made, and does not wait for them.
+    /// Queues `writes` without waiting for them to reach the disk.
     pub async fn write(&self, writes: Vec<Write>, done: Done) {
         if let Err(mpsc::error::SendError(job)) = self.jobs.send(Job { writes, done }).await {
             (job.done)(Err(io::Error::other("the log's thread has ended")));
         }
     }
 
-    /// Has changes made, and waits until they are on disk.
+    /// Queues `writes` and waits until they are on disk.
     ///
     /// # Errors
-    /// The changes could not be written.
+    /// Fails if the writes could not be persisted.
     pub async fn flush(&self, writes: Vec<Write>) -> io::Result<()> {
         let (told, waiting) = tokio::sync::oneshot::channel();
         let done = move |result| {
@@ -95,29 +96,31 @@ impl Writer {
         waiting.await.unwrap_or_else(|_| Err(io::Error::other("the log's thread has ended")))
     }
 
-    /// The node ends, though the disk be full.
+    /// Stops waiting for disk space, so that the node can shut down while the disk is full.
     pub fn end(&self) {
         self.ending.store(true, Ordering::Relaxed);
     }
 
-    /// Whether the disk has room for what may be refused. Where there was none, it is looked at again.
+    /// Returns whether there is disk space for non-essential writes. If not, triggers another
+    /// check.
     pub fn has_room(&self) -> bool {
         let is_tight = self.tight.load(Ordering::Relaxed);
         if is_tight {
-            // The thread looks after each job; while many wait, one more tells it nothing.
+            // The thread rechecks the space after each job. If the queue is full, a check is coming
+            // anyway.
             let _ = self.jobs.try_send(Job { writes: Vec::new(), done: Box::new(drop) });
         }
         !is_tight
     }
 
-    /// How long the disk has been at the present change; zero when it rests.
+    /// Returns how long the current write has been in progress, or zero if idle.
     pub fn stalled(&self) -> Duration {
         let busy = *self.busy.lock().unwrap_or_else(PoisonError::into_inner);
         busy.map_or(Duration::ZERO, since)
     }
 }
 
-/// The message to operators when the disk has become full, or has room again.
+/// Returns the log message for a disk that has filled up or has space again.
 fn told_of(is_tight: bool) -> String {
     let text = if is_tight {
         "the disk of the data-dir is full: commands that change all nodes are refused while this node leads."
@@ -127,9 +130,9 @@ fn told_of(is_tight: bool) -> String {
     text.to_owned()
 }
 
-/// Writes a batch, and waits for room where the disk is full: the node steps aside meanwhile ([`Writer::stalled`]), and goes on
-/// when there is room again. Writing a batch twice leaves what writing it once does. Without a store the file is lost to this
-/// life of the node.
+/// Writes a batch, retrying while the disk is full; batches are idempotent. Meanwhile the node
+/// counts as stalled ([`Writer::stalled`]) and gives up the VIPs. Returns no store if the file
+/// cannot be reopened in this run.
 fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, Result<(), Error>) {
     if batch.writes.is_empty() {
         return (Some(store), Ok(()));
@@ -149,7 +152,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
         if !std::mem::replace(&mut told, true) {
             events.tell(Severity::Alert, format!("{error} This node steps aside until there is room."));
         }
-        // After an error the database takes nothing more until it is opened again.
+        // After an error, redb rejects all writes until the database is reopened.
         let closed = store.close();
         store = loop {
             thread::sleep(AGAIN);
@@ -165,7 +168,7 @@ fn persist(mut store: Store, batch: &Batch, events: &Events) -> (Option<Store>, 
     }
 }
 
-/// What there is to write.
+/// Receiving end of the write queue.
 pub(crate) struct Work {
     queue: mpsc::Receiver<Job>,
     busy: Busy,
@@ -173,13 +176,15 @@ pub(crate) struct Work {
 }
 
 impl Work {
-    /// The changes that wait, as one. None: there will be no more.
+    /// Blocks for jobs and merges all queued ones into a batch. Returns `None` once the queue is
+    /// closed.
     fn next_blocking(&mut self) -> Option<Batch> {
         let mut jobs = Vec::new();
         (self.queue.blocking_recv_many(&mut jobs, QUEUE) > 0).then(|| self.batch(jobs))
     }
 
-    /// The changes that wait, as one. None: there will be no more.
+    /// Awaits jobs and merges all queued ones into a batch. Returns `None` once the queue is
+    /// closed.
     #[cfg(test)]
     pub(crate) async fn next(&mut self) -> Option<Batch> {
         let mut jobs = Vec::new();
@@ -197,7 +202,7 @@ impl Work {
     }
 }
 
-/// Changes that are made together.
+/// Writes that are committed in one transaction.
 pub(crate) struct Batch {
     pub(crate) writes: Vec<Write>,
     told: Vec<Done>,
@@ -206,7 +211,7 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Tells all who wait what became of them.
+    /// Passes the result to the callback of every job in the batch.
     pub(crate) fn end(self, result: Result<(), Error>) {
         mark(&self.busy, None);
         if let Err(error) = &result {
@@ -220,7 +225,7 @@ fn mark(busy: &Busy, since: Option<Instant>) {
     *busy.lock().unwrap_or_else(PoisonError::into_inner) = since;
 }
 
-/// A copy of a result, for each that waits.
+/// Copies a result for one callback, since `Error` is not `Clone`.
 fn repeat(result: &Result<(), Error>) -> io::Result<()> {
     match result {
         Ok(()) => Ok(()),

@@ -1,18 +1,19 @@
-//! Where the changes are that concern a thing, so that a new one costs what it touches, however many others are kept.
+//! Index of journal entries by the object they affect, so that compaction costs depend only on
+//! related entries.
 
 use super::Entry;
 use lb_core::admin::{Change, PatternEdit};
 use std::collections::BTreeMap;
 
-/// What a change is about: what is of no subject of another's never makes it void.
+/// Object affected by a change. A change can supersede only changes with a related subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Subject {
     Server(String, String),
-    /// Entries of a key in a version of a list of patterns ...
+    /// One key of a pattern list: list, version and key.
     Key(String, u32, String),
-    /// ... all of that version ...
+    /// All entries of one version of a pattern list.
     Whole(String, u32),
-    /// ... and its versions themselves.
+    /// The `prepare` and `commit` operations of a pattern list.
     Steps(String),
     Frontend(String),
     Backend(String),
@@ -20,11 +21,11 @@ pub(super) enum Subject {
     Process,
 }
 
-/// The places of changes in the log, oldest first, by what they are about.
+/// Log indexes of the journal entries for each subject, in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Index(BTreeMap<Subject, Vec<u64>>);
 
-/// What a change is about that edits this version, if it edits a list: several keys perhaps.
+/// Returns the subjects of `change`. A list edit targets `version` and may affect several keys.
 fn subjects(change: &Change, version: u32) -> Vec<Subject> {
     if let Some((backend, server)) = change.server() {
         return vec![Subject::Server(backend.to_owned(), server.to_owned())];
@@ -52,7 +53,7 @@ fn subjects(change: &Change, version: u32) -> Vec<Subject> {
 }
 
 impl Index {
-    /// A change is kept that is at this place.
+    /// Indexes the entry at log index `at`.
     pub(super) fn insert(&mut self, at: u64, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
             let places = self.0.entry(subject).or_default();
@@ -62,7 +63,7 @@ impl Index {
         }
     }
 
-    /// Forgets an entry.
+    /// Removes the entry at log index `at` from the index.
     pub(super) fn remove(&mut self, at: u64, entry: &Entry) {
         for subject in subjects(&entry.change, entry.version) {
             let Some(places) = self.0.get_mut(&subject) else { continue };
@@ -79,14 +80,14 @@ impl Index {
         self.0.get(subject).map_or(&[], Vec::as_slice)
     }
 
-    /// The places of changes of a key's entries in a version, oldest first.
+    /// Returns the log indexes of the edits that affect `key` in one list version, oldest first.
     pub(super) fn of_key(&self, list: &str, version: u32, key: &str) -> Vec<u64> {
         let whole = self.of(&Subject::Whole(list.to_owned(), version));
         let key = self.of(&Subject::Key(list.to_owned(), version, key.to_owned()));
         in_order(whole.iter().chain(key).copied().collect())
     }
 
-    /// The places of edits of a list's versions from `first` to before `end`.
+    /// Returns the log indexes of the edits to list versions `first..end`.
     fn of_versions(&self, list: &str, first: u32, end: u32) -> Vec<u64> {
         let key = |version| Subject::Key(list.to_owned(), version, String::new());
         let whole = |version| Subject::Whole(list.to_owned(), version);
@@ -94,7 +95,8 @@ impl Index {
         in_order(found.flat_map(|(_, places)| places).copied().collect())
     }
 
-    /// The places of changes that another may make void which edits this version, if it edits a list; oldest first.
+    /// Returns the log indexes of the entries that `change` could supersede, oldest first. A list
+    /// edit targets `version`.
     pub(super) fn concerned(&self, change: &Change, version: u32) -> Vec<u64> {
         let Change::Patterns { list, edit } = change else {
             return subjects(change, version).first().map_or_else(Vec::new, |one| self.of(one).to_vec());
@@ -113,7 +115,7 @@ impl Index {
         }
     }
 
-    /// The places of changes of a server, oldest first.
+    /// Returns the log indexes of a server's changes, oldest first.
     pub(super) fn of_server(&self, backend: &str, server: &str) -> &[u64] {
         self.of(&Subject::Server(backend.to_owned(), server.to_owned()))
     }

@@ -1,19 +1,19 @@
-//! Which edits of a list of patterns make older ones void.
+//! Compaction rules for edits of pattern lists (maps and ACLs).
 
 use super::{Fate, Journal, Verdict};
 use lb_core::admin::{Change, PatternEdit, TAKEN};
 use serde::{Deserialize, Serialize};
 
-/// The versions of a list.
+/// Version numbers of a pattern list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Numbers {
-    /// The one that is looked at.
+    /// Version used for lookups.
     pub(super) current: u32,
-    /// The latest that was prepared.
+    /// Most recently prepared version.
     pub(super) next: u32,
 }
 
-/// True when an edit concerns the entries of a key.
+/// Returns whether `edit` affects the entries with this key.
 fn touches(edit: &PatternEdit, key: &str) -> bool {
     match edit {
         PatternEdit::Add { entries, .. } => entries.iter().any(|(one, _)| one == key),
@@ -27,7 +27,7 @@ fn touches(edit: &PatternEdit, key: &str) -> bool {
 }
 
 impl Journal {
-    /// The version that a change edits.
+    /// Returns the list version that `change` targets, or 0 if it is not a list edit.
     pub(super) fn version(&self, change: &Change) -> u32 {
         let Change::Patterns { list, edit } = change else { return 0 };
         match edit {
@@ -39,7 +39,7 @@ impl Journal {
         }
     }
 
-    /// Takes in the numbers of an edit.
+    /// Updates the list's version numbers after a `prepare` or `commit`.
     pub(super) fn number(&mut self, change: &Change) {
         let Change::Patterns { list, edit } = change else { return };
         let numbers = match edit {
@@ -54,7 +54,8 @@ impl Journal {
         self.lists.get(list).copied().unwrap_or_default()
     }
 
-    /// The edits that concern a key in a version, and where they are, latest first.
+    /// Iterates over the edits that affect `key` in one list version, with their log indexes,
+    /// newest first.
     pub(super) fn edits_of(
         &self,
         list: &str,
@@ -68,7 +69,7 @@ impl Journal {
         })
     }
 
-    /// The entry was added, and nothing but more of its key since.
+    /// Returns whether this key and value were added, with only further additions to the key since.
     fn was_added(&self, list: &str, version: u32, (key, value): &(String, Option<String>)) -> bool {
         let added = self.edits_of(list, version, key).map_while(|(_, edit)| match edit {
             PatternEdit::Add { entries, .. } => Some(entries),
@@ -88,7 +89,7 @@ impl Journal {
             PatternEdit::Add { version: Some(version), .. } if *version > next => {
                 Verdict::Refuse("Version number in the future, please use 'prepare' before.".to_owned())
             }
-            // Nobody looks at them any more, or they are empty.
+            // Edits of obsolete versions, and clearing a version not yet prepared, have no effect.
             PatternEdit::Add { version: Some(version), .. } if *version < current => Verdict::Pass,
             PatternEdit::Clear { version: Some(version) } if *version < current || *version > next => {
                 Verdict::Pass
@@ -102,7 +103,8 @@ impl Journal {
         }
     }
 
-    /// What becomes of an older edit; both with the version that they edit.
+    /// Returns the effect of edit `new` on the older edit `old`. Each is paired with its target
+    /// version.
     pub(super) fn edit_fate(
         &self,
         at: u64,
@@ -112,7 +114,8 @@ impl Journal {
     ) -> Fate {
         use PatternEdit as E;
         let void = match (new, old) {
-            // Edits and commits of later versions prepare them, too.
+            // An older `prepare` can be dropped because edits and commits of a version also prepare
+            // it.
             (E::Prepare { .. }, E::Prepare { .. }) | (E::Commit { .. }, E::Commit { .. }) => true,
             (E::Prepare { .. }, _) | (_, E::Prepare { .. } | E::Commit { .. }) => false,
             (E::Commit { .. }, _) => of < version,
@@ -128,7 +131,8 @@ impl Journal {
             }
             (E::Delete { .. }, E::Clear { .. }) => false,
             (E::Delete { key }, old) => touches(old, key),
-            // An entry that was added in between makes two of them.
+            // An `add` between the two `set` edits may have created another entry, so keep the
+            // older one then.
             (E::Set { key, .. }, E::Set { key: before, .. }) if key == before => {
                 self.edits_of(list, version, key).next().is_some_and(|(last, _)| last == at)
             }

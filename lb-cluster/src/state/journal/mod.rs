@@ -1,8 +1,9 @@
-//! What operators changed, in order, without what later changes made void.
+//! Compacted journal of runtime API changes: changes in log order, without those that later ones
+//! supersede.
 //!
-//! Making the changes that are kept, on whatever a node's file says and on whatever was made of it before the first of them,
-//! leads to what making all of them leads to (a property test on the engine). So a node that lags goes on from any entry, and
-//! one that starts makes them all.
+//! Replaying the retained changes gives the same engine state as applying all changes, for any
+//! configuration and any prefix already applied (checked by a property test). A lagging node can
+//! therefore resume at any index, and a starting node replays the whole journal.
 
 mod index;
 mod list;
@@ -15,14 +16,16 @@ use list::Numbers;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, VecDeque};
 
-/// What all changes together may take, in bytes. They travel in snapshots and are repeated when a node starts.
+/// Maximum total size of the journal in bytes. It is included in snapshots and replayed at
+/// start-up.
 const MAX_SIZE: usize = 8 << 20;
-/// Servers that were added and deleted again, which are remembered for who lags, and for commands that come twice.
+/// Maximum number of tombstones for deleted dynamic servers, kept for lagging nodes and repeated
+/// commands.
 const GONE: usize = 1024;
-/// What an entry takes beside its change.
+/// Bytes accounted per entry in addition to its change.
 const OVERHEAD: usize = 48;
 
-/// There is no room for another change.
+/// Returns the error message for a full journal.
 fn full() -> String {
     format!(
         "The cluster keeps {} MiB of changes and has no room for this one; put them into the configuration, or clear maps \
@@ -31,32 +34,33 @@ fn full() -> String {
     )
 }
 
-/// A change to make.
+/// Change retained in the journal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The session that asked for it.
+    /// ID of the request that proposed the change.
     pub id: RequestId,
-    /// What the file said about it of the node that was asked.
+    /// Fingerprint of the affected setting in the proposer's configuration.
     pub base: u64,
-    /// The change.
+    /// Change to apply.
     pub change: Change,
-    /// Of a list of patterns: the version that it edits.
+    /// For a pattern list edit: the list version that it targets.
     version: u32,
-    /// A maintenance by which a health ended that had been set: who has seen that health must see it, even when it is over.
+    /// Whether this maintenance change cleared a health override. It is kept even after the
+    /// maintenance ends, for nodes that applied the override.
     ends: bool,
 }
 
-/// Changes to repeat.
+/// Compacted list of the runtime API changes that a node must replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "Stored")]
 pub struct Journal {
-    /// By their place in the log.
+    /// Retained changes by log index.
     entries: BTreeMap<u64, Entry>,
-    /// The versions of lists of patterns.
+    /// Version numbers of each pattern list.
     lists: BTreeMap<String, Numbers>,
-    /// Servers that are no more and stand in no file, and what deleted them.
+    /// Tombstones of deleted dynamic servers: log index of the deletion, backend and server.
     gone: VecDeque<(u64, String, String)>,
-    /// Before it, some that are gone have been forgotten.
+    /// Log index of the newest discarded tombstone.
     horizon: u64,
     #[serde(skip)]
     index: Index,
@@ -64,7 +68,7 @@ pub struct Journal {
     size: usize,
 }
 
-/// A journal as it travels and rests.
+/// Serialised form of a `Journal`, without the derived index and size.
 #[derive(Deserialize)]
 struct Stored {
     entries: BTreeMap<u64, Entry>,
@@ -82,26 +86,26 @@ impl From<Stored> for Journal {
     }
 }
 
-/// What becomes of an older entry, once a newer one is made.
+/// Effect of a new change on an older journal entry.
 #[derive(Debug, PartialEq, Eq)]
 enum Fate {
     Stays,
     Void,
-    /// Only a part of it is left.
+    /// The entry is partly superseded and shrinks to this change.
     Becomes(Change),
 }
 
-/// What becomes of a change.
+/// Decision on whether a new change enters the journal.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     Keep,
-    /// It is true already, or nothing is left of it.
+    /// The change succeeds without an entry, because it is redundant or has no lasting effect.
     Pass,
     Refuse(String),
 }
 
 impl Journal {
-    /// Adds a change, and drops those that it makes void.
+    /// Adds a change and drops the entries that it supersedes.
     pub fn record(&mut self, index: u64, proposal: &Proposal) -> Outcome {
         let change = &proposal.change;
         let version = self.version(change);
@@ -137,7 +141,7 @@ impl Journal {
         Outcome::Done
     }
 
-    /// An older entry meets its fate.
+    /// Removes or shrinks the entry at index `at` according to `fate`.
     fn meet(&mut self, at: u64, fate: Fate) {
         if fate == Fate::Stays {
             return;
@@ -162,7 +166,7 @@ impl Journal {
 
     fn judge(&self, change: &Change, known: &[u64]) -> Verdict {
         match change {
-            // It is no state that a node would have to catch up with.
+            // Counters are not state that a lagging node needs to catch up on.
             Change::ClearCounters { .. } => Verdict::Pass,
             Change::AddServer { words, .. } => self.judge_new(words, known),
             Change::Patterns { list, edit } => self.judge_edit(list, edit),
@@ -195,8 +199,8 @@ impl Journal {
         if void { Fate::Void } else { Fate::Stays }
     }
 
-    /// The changes behind a place in the log, oldest first, with their places. Where servers that are gone since have been
-    /// forgotten, [`Journal::reaches`] is false.
+    /// Returns the changes after log index `place` with their indexes, oldest first. Deletions may
+    /// be missing if [`Journal::reaches`] returns false.
     pub fn after(&self, place: u64) -> Vec<(u64, Entry)> {
         let from = place.saturating_add(1);
         let kept = self.entries.range(from..).map(|(at, entry)| (*at, entry.clone()));
@@ -210,22 +214,23 @@ impl Journal {
         all
     }
 
-    /// True when all that was deleted behind a place is known.
+    /// Returns whether all tombstones after log index `place` are still available.
     pub fn reaches(&self, place: u64) -> bool {
         place >= self.horizon
     }
 
-    /// True for a server that a command added, and that is there.
+    /// Returns whether the server was added at run time and still exists.
     pub fn has_added(&self, backend: &str, server: &str) -> bool {
         self.added(self.index.of_server(backend, server)).is_some()
     }
 
-    /// The version that is current, and the latest that was prepared, of a list of patterns.
+    /// Returns the current and the most recently prepared version of a pattern list.
     pub fn numbers(&self, list: &str) -> (u32, u32) {
         self.lists.get(list).map_or((0, 0), |numbers| (numbers.current, numbers.next))
     }
 
-    /// True when a command has had this effect, and none since has undone it: tools say the same to each node in turn.
+    /// Returns whether `change` is already in effect from an earlier command. Tools often send the
+    /// same command to every node.
     pub fn holds(&self, change: &Change) -> bool {
         match change {
             Change::AddServer { backend, server, words } => {
@@ -252,18 +257,18 @@ impl Journal {
         }
     }
 
-    /// How many changes are kept, and how much they take, in bytes.
+    /// Returns the number of entries and their total size in bytes.
     pub fn size(&self) -> (usize, usize) {
         (self.entries.len(), self.size)
     }
 }
 
-/// True for the end of a server that stands in no file: nobody asked for it lately.
+/// Returns whether `entry` is the tombstone of a deleted dynamic server, which has no request ID.
 pub fn is_gone(entry: &Entry) -> bool {
     entry.id == RequestId::default()
 }
 
-/// The bytes of a change as it is kept. What cannot be measured fits nowhere.
+/// Returns the bytes accounted for `change`, or `MAX_SIZE` if it cannot be serialised.
 fn size(change: &Change) -> usize {
     postcard::experimental::serialized_size(change).map_or(MAX_SIZE, |size| size + OVERHEAD)
 }

@@ -1,9 +1,9 @@
-//! Which changes of a server make older ones void.
+//! Compaction rules for changes to servers.
 
 use super::{Entry, Fate, GONE, Journal, Verdict};
 use lb_core::admin::{Change, ServerState};
 
-/// True when nothing is left of an older change of a server after a newer one.
+/// Returns whether `new` makes the older change `old` to the same server redundant.
 pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
     use Change as C;
     match (new, old) {
@@ -14,10 +14,10 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
         | (C::Agent { .. }, C::Agent { .. })
         | (C::ServerMaxconn { .. }, C::ServerMaxconn { .. }) => true,
         (C::State { state, .. }, C::State { state: before, .. }) => says(*before) & !says(*state) == 0,
-        // What goes into maintenance has no health when it comes back.
+        // Entering maintenance clears a health override.
         (C::State { .. }, C::Health { .. }) => halts(new),
         (C::Checks { agent, .. }, C::Checks { agent: before, .. }) => agent == before,
-        // A port alone keeps the address that came before it, and an address alone the port.
+        // Setting only the port keeps an earlier address, and vice versa.
         (C::Address { ip, port, .. }, C::Address { ip: old_ip, port: old_port, .. }) => {
             (ip.is_some() || old_ip.is_none()) && (port.is_some() || old_port.is_none())
         }
@@ -31,7 +31,8 @@ pub(super) fn supersedes(new: &Change, old: &Change) -> bool {
     }
 }
 
-/// What a state decides, as bits: maintenance by command, by the file, and draining. It is void when another decides all of it.
+/// Returns the admin flags that `state` sets or clears: forced maintenance, configured maintenance
+/// and drain. A state change is superseded by one that covers all its flags.
 fn says(state: ServerState) -> u8 {
     match state {
         ServerState::Ready | ServerState::Drain => 0b111,
@@ -41,13 +42,13 @@ fn says(state: ServerState) -> u8 {
     }
 }
 
-/// The change puts a server into maintenance.
+/// Returns whether `change` puts a server into maintenance.
 pub(super) fn halts(change: &Change) -> bool {
     matches!(change, Change::State { state: ServerState::Maint | ServerState::Disabled, .. })
 }
 
 impl Journal {
-    /// What a command said of the server that it added, if it is there.
+    /// Returns the arguments of the `add server` command among the entries `known`, if any.
     pub(super) fn added<'a>(&'a self, known: &[u64]) -> Option<&'a Vec<String>> {
         known.iter().find_map(|at| match &self.entries.get(at)?.change {
             Change::AddServer { words, .. } => Some(words),
@@ -63,7 +64,8 @@ impl Journal {
         }
     }
 
-    /// The server is in maintenance by the last command, and has no health.
+    /// Returns whether the last state change put the server into maintenance, where health
+    /// overrides have no effect.
     pub(super) fn is_halted(&self, known: &[u64]) -> bool {
         let mut changes = known.iter().rev().filter_map(|at| self.entries.get(at));
         changes
@@ -71,7 +73,8 @@ impl Journal {
             .is_some_and(|last| halts(&last.change))
     }
 
-    /// The server is in a state in which a health can be set: in maintenance that would mean nothing.
+    /// Returns whether a health override depends on the state change at `at`, without which the
+    /// server could be in maintenance.
     pub(super) fn lets_health(&self, at: u64, known: &[u64]) -> bool {
         let later = known.iter().filter(|later| **later > at);
         let mut kinds = later.filter_map(|later| match self.entries.get(later)?.change {
@@ -82,20 +85,23 @@ impl Journal {
         kinds.next() == Some(true)
     }
 
-    /// A newer maintenance ends a health by what becomes of this entry, or takes the place of one that did.
+    /// Returns whether `fate` removes a health override, or a maintenance entry that had cleared
+    /// one.
     pub(super) fn is_ended(&self, at: u64, fate: &Fate) -> bool {
         let ended = |entry: &Entry| entry.ends || matches!(entry.change, Change::Health { .. });
         *fate == Fate::Void && self.entries.get(&at).is_some_and(ended)
     }
 
-    /// A server that a command added, and that stands in no file since, leaves no entry when it goes.
+    /// Returns whether `change` deletes a purely dynamic server, which leaves a tombstone instead
+    /// of an entry.
     pub(super) fn leaves(&self, change: &Change, known: &[u64]) -> bool {
         matches!(change, Change::DeleteServer { .. })
             && self.added(known).is_some()
             && self.deleted(known).is_none()
     }
 
-    /// What the file said of a server that was deleted once, added, and is deleted again.
+    /// Returns the configuration fingerprint of the first deletion if `change` deletes a server
+    /// that was deleted and re-added before.
     pub(super) fn listed_as(&self, change: &Change, known: &[u64]) -> Option<u64> {
         matches!(change, Change::DeleteServer { .. }).then(|| self.deleted(known)).flatten()
     }
@@ -107,7 +113,7 @@ impl Journal {
         })
     }
 
-    /// Remembers one that is gone for a while.
+    /// Adds a tombstone for a deleted server, discarding the oldest if there are too many.
     pub(super) fn remember(&mut self, index: u64, change: &Change) {
         let Change::DeleteServer { backend, server } = change else { return };
         self.gone.push_back((index, backend.clone(), server.clone()));
