@@ -1,8 +1,8 @@
-//! What was turned away, and why.
+//! Counters of served requests and of rejected connections by reason.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Counters of one node's transport.
+/// Live transport counters of one node.
 #[derive(Debug, Default)]
 pub struct Counters {
     strangers: AtomicU64,
@@ -13,24 +13,24 @@ pub struct Counters {
     requests: AtomicU64,
 }
 
-/// Their values at one time.
+/// Snapshot of the transport counters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counted {
-    /// Connections whose source is no member's address.
+    /// Connections rejected because their source address belongs to no member.
     pub strangers: u64,
-    /// Connections beyond what one source may have.
+    /// Connections rejected by the per-source limit.
     pub crowded: u64,
-    /// Handshakes that failed: no certificate, a wrong one, a wrong name, too slow.
+    /// Handshakes that failed on a missing or invalid certificate, a wrong name or a timeout.
     pub handshakes: u64,
-    /// Peers whose cluster section differs.
+    /// Handshakes rejected because the peer's `cluster` section differs.
     pub terms: u64,
-    /// Frames that were malformed, too long, or too slow.
+    /// Frames that were malformed, oversized or timed out.
     pub malformed: u64,
-    /// Requests that were answered.
+    /// Requests served.
     pub requests: u64,
 }
 
-/// An event that is counted.
+/// Selects the transport counter to increment.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Event {
     Stranger,
@@ -54,7 +54,7 @@ impl Counters {
         counter.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Their values now.
+    /// Returns a snapshot of the counters.
     pub fn read(&self) -> Counted {
         let value = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
         Counted {

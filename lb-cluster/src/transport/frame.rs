@@ -1,17 +1,17 @@
-//! Frames: a version, a kind, a length, and a body.
+//! Frame format: version (1 byte), type (1 byte), little-endian body length (4 bytes), body.
 
 use super::{Error, FRAME};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::time::timeout;
 
-/// The longest body, in bytes.
+/// Maximum size of a frame body, in bytes.
 pub const MAX_BODY: usize = 1 << 20;
-/// The version of frames and of what is in them.
+/// Protocol version, covering both the framing and the payloads.
 const VERSION: u8 = 1;
 const HEADER: usize = 6;
 
-/// What a frame is.
+/// Frame type. The discriminants are part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Kind {
@@ -29,10 +29,10 @@ impl Kind {
     }
 }
 
-/// Writes a frame, in one piece.
+/// Writes a frame with a single write call.
 ///
 /// # Errors
-/// The body is too long, or the connection broke, or took more than two seconds.
+/// Fails if the body is too large, the connection breaks, or writing takes more than two seconds.
 pub(super) async fn write(to: &mut (impl AsyncWrite + Unpin), kind: Kind, body: &[u8]) -> Result<(), Error> {
     let length = u32::try_from(body.len()).ok().filter(|_| body.len() <= MAX_BODY);
     let length = length.ok_or(Error::Malformed("longer than 1 MiB"))?;
@@ -47,10 +47,11 @@ pub(super) async fn write(to: &mut (impl AsyncWrite + Unpin), kind: Kind, body: 
     Ok(timeout(FRAME, sent).await.map_err(|_| Error::Late(FRAME))??)
 }
 
-/// Reads a frame whose first byte may take `idle`; `None` when the peer closed the connection before it.
+/// Reads a frame, waiting up to `idle` for its first byte. Returns `None` if the peer closes the
+/// connection between frames.
 ///
 /// # Errors
-/// The frame is malformed or too slow, or the connection broke.
+/// Fails if the frame is malformed, a timeout expires, or the connection breaks.
 pub(super) async fn read(
     from: &mut (impl AsyncRead + Unpin),
     idle: Duration,

@@ -1,4 +1,4 @@
-//! How a node proves who it is: a certificate that carries its name, or a secret that all share.
+//! Node authentication, by a certificate that contains the node's name or by a shared secret.
 
 use super::Error;
 use openssl::error::ErrorStack;
@@ -14,26 +14,26 @@ use openssl::x509::verify::{X509VerifyFlags, X509VerifyParam};
 use openssl::x509::{X509, X509Ref, X509StoreContext};
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The shortest secret that is taken, in bytes.
+/// Minimum length of the shared secret, in bytes.
 const MIN_SECRET: usize = 16;
-/// What a shared secret is announced as. Who is who, the greeting says.
+/// TLS PSK identity, equal on all nodes. The node name is sent after the TLS handshake.
 const PSK_IDENTITY: &[u8] = b"lb-cluster\0";
 
-/// What the files of a `cluster` section hold.
+/// Contents of the credential files named in the `cluster` section.
 pub enum Credentials {
-    /// `crt FILE ca-file FILE`: a certificate with its key and chain, and who signed those of all nodes, in PEM.
+    /// `crt FILE ca-file FILE`: the node's certificate and the cluster's CA, in PEM.
     Certificates {
         /// The node's certificate, its chain, and its key.
         crt: Vec<u8>,
-        /// The certificates of authorities.
+        /// The trusted CA certificates.
         ca: Vec<u8>,
     },
-    /// `secret-file FILE`: whoever has it, is a member.
+    /// `secret-file FILE`: a shared secret. Possession of it proves membership.
     Secret(Vec<u8>),
 }
 
 impl Credentials {
-    /// True when other nodes can believe them: an authority of the `ca-file` has signed the certificate.
+    /// Returns whether the certificate is signed by a CA in `ca-file`. Always true for a secret.
     pub fn are_signed(&self) -> bool {
         match self {
             Self::Certificates { crt, ca } => is_signed(crt, ca).unwrap_or(false),
@@ -42,7 +42,8 @@ impl Credentials {
     }
 }
 
-/// Proves this node to others, and others to it. Clones are the same, also when it is renewed.
+/// Shared TLS context that authenticates this node and verifies its peers. A renewal affects all
+/// clones.
 #[derive(Clone)]
 pub struct Identity {
     context: Arc<RwLock<SslContext>>,
@@ -50,10 +51,11 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Reads credentials.
+    /// Builds the TLS context from `credentials`.
     ///
     /// # Errors
-    /// The files are malformed, the key is not the certificate's, or the secret is too short.
+    /// Fails if the files are malformed, the key does not match the certificate, or the secret is
+    /// too short.
     pub fn new(credentials: &Credentials) -> Result<Self, Error> {
         match credentials {
             Credentials::Certificates { crt, ca } => {
@@ -79,43 +81,46 @@ impl Identity {
         self.context.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Proves by another's means from now on; connections that stand stay. Neither changes between certificates and a secret.
+    /// Uses the credentials of `other` for new connections. Does nothing if that would switch
+    /// between certificates and a secret.
     pub fn renew(&self, other: &Self) {
         if self.by_name == other.by_name {
             *self.context.write().unwrap_or_else(PoisonError::into_inner) = other.context();
         }
     }
 
-    /// True when a node of this name can prove itself by it.
+    /// Returns whether these credentials can authenticate a node called `name`.
     pub fn is_of(&self, name: &str) -> bool {
         let carried = |session: Ssl| session.certificate().is_some_and(|own| carries(own, name));
         !self.by_name || self.session().is_ok_and(carried)
     }
 
-    /// The days until this node's certificate ends, negative when it has; none where it has no certificate.
+    /// Returns the days until the certificate expires (negative if expired), or `None` when using a
+    /// secret.
     pub fn days_left(&self) -> Option<i32> {
         let session = self.session().ok().filter(|_| self.by_name)?;
         days_until(session.certificate()?).ok()
     }
 
-    /// This node's side of a connection's encryption.
+    /// Creates the TLS session for a new connection.
     pub(super) fn session(&self) -> Result<Ssl, Error> {
         Ssl::new(&self.context()).map_err(|error| Error::Tls(error.to_string()))
     }
 
-    /// True when the peer has proved that it is the one it claims to be. Whoever has a shared secret, has.
+    /// Returns whether the peer's certificate contains `name`. Always true with a shared secret.
     pub(super) fn proves(&self, session: &SslRef, name: &str) -> bool {
         !self.by_name || session.peer_certificate().is_some_and(|certificate| carries(&certificate, name))
     }
 }
 
-/// True when a certificate is of this name: nothing but alternative names counts.
+/// Returns whether `name` is a DNS subject alternative name of the certificate. The common name is
+/// ignored.
 fn carries(certificate: &X509Ref, name: &str) -> bool {
     let names = certificate.subject_alt_names();
     names.is_some_and(|names| names.iter().any(|known| known.dnsname() == Some(name)))
 }
 
-/// True when an authority of `ca` vouches for the certificate. Whether it has ended is another question.
+/// Returns whether the certificate chains to a CA in `ca`, ignoring validity periods.
 fn is_signed(crt: &[u8], ca: &[u8]) -> Result<bool, ErrorStack> {
     let mut authorities = X509StoreBuilder::new()?;
     for authority in X509::stack_from_pem(ca)? {
@@ -158,7 +163,7 @@ fn certificates(crt: &[u8], ca: &[u8]) -> Result<SslContext, ErrorStack> {
 
 fn pre_shared(key: [u8; 32]) -> Result<SslContext, ErrorStack> {
     let mut builder = SslContextBuilder::new(SslMethod::tls())?;
-    // Here the older version has the exact suite: the key proves, and a fresh exchange keeps old talk secret.
+    // TLS 1.2 has the exact cipher suite needed: PSK authentication with ECDHE for forward secrecy.
     builder.set_min_proto_version(Some(SslVersion::TLS1_2))?;
     builder.set_max_proto_version(Some(SslVersion::TLS1_2))?;
     builder.set_cipher_list("ECDHE-PSK-CHACHA20-POLY1305")?;
@@ -174,7 +179,7 @@ fn pre_shared(key: [u8; 32]) -> Result<SslContext, ErrorStack> {
     Ok(finish(builder))
 }
 
-/// Puts a key where OpenSSL wants it; 0, no key, when there is no room.
+/// Copies the key into OpenSSL's buffer and returns its length, or 0 if it does not fit.
 fn put(place: &mut [u8], key: &[u8; 32]) -> usize {
     place.get_mut(..key.len()).map_or(0, |place| {
         place.copy_from_slice(key);
@@ -183,11 +188,11 @@ fn put(place: &mut [u8], key: &[u8; 32]) -> usize {
 }
 
 fn finish(mut builder: SslContextBuilder) -> SslContext {
-    // Every connection proves itself anew: no tickets, no sessions.
+    // Disable session resumption, so that every connection is fully authenticated.
     builder.set_options(SslOptions::NO_TICKET | SslOptions::NO_RENEGOTIATION);
     builder.set_session_cache_mode(SslSessionCacheMode::OFF);
     builder.set_mode(SslMode::RELEASE_BUFFERS);
-    // A frame comes with one call of the system, where its header would take another.
+    // Read-ahead fetches a record's header and body in one system call.
     builder.set_read_ahead(true);
     builder.build()
 }

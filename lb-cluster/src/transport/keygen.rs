@@ -1,4 +1,4 @@
-//! `lb cluster keygen`: an authority of one's own, and a certificate for each node.
+//! `lb cluster keygen`: generates a private CA and a certificate for each node.
 
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};
@@ -12,20 +12,20 @@ use openssl::x509::{X509, X509Builder, X509NameBuilder};
 use std::net::IpAddr;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// How long certificates are good, in days.
+/// Validity period of generated certificates, in days.
 const DAYS: i32 = 3650;
 
-/// An authority that signs nodes.
+/// Certificate authority that signs node certificates.
 pub struct Authority {
     certificate: X509,
     key: PKey<Private>,
 }
 
 impl Authority {
-    /// A new one.
+    /// Generates a new self-signed CA.
     ///
     /// # Errors
-    /// OpenSSL cannot.
+    /// Fails if OpenSSL reports an error.
     pub fn new() -> Result<Self, ErrorStack> {
         let key = key()?;
         let mut builder = begin("lb cluster", &key, DAYS)?;
@@ -37,39 +37,41 @@ impl Authority {
         Ok(Self { certificate: builder.build(), key })
     }
 
-    /// Reads one from the PEM of its certificate and of its key.
+    /// Loads a CA from its PEM certificate and key.
     ///
     /// # Errors
-    /// The certificate or the key is malformed.
+    /// Fails if the certificate or the key is malformed.
     pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Self, ErrorStack> {
         Ok(Self { certificate: X509::from_pem(certificate)?, key: PKey::private_key_from_pem(key)? })
     }
 
-    /// The authority's certificate, in PEM: what all nodes need.
+    /// Returns the CA certificate in PEM. Every node needs it.
     ///
     /// # Errors
-    /// OpenSSL cannot.
+    /// Fails if OpenSSL reports an error.
     pub fn certificate(&self) -> Result<Vec<u8>, ErrorStack> {
         self.certificate.to_pem()
     }
 
-    /// The authority's key, in PEM: what no node needs.
+    /// Returns the CA's private key in PEM. No node needs it.
     ///
     /// # Errors
-    /// OpenSSL cannot.
+    /// Fails if OpenSSL reports an error.
     pub fn key(&self) -> Result<Vec<u8>, ErrorStack> {
         self.key.private_key_to_pem_pkcs8()
     }
 
-    /// A node's certificate and key, in PEM, good for ten years. A name that is an address is certified as one too.
+    /// Issues a node certificate valid for ten years and returns it with its key in PEM. A name
+    /// that is an IP address also gets an IP SAN.
     ///
     /// # Errors
-    /// The name fits in no certificate.
+    /// Fails if the name cannot be encoded in a certificate.
     pub fn node(&self, node: &str) -> Result<Vec<u8>, ErrorStack> {
         self.node_for(node, DAYS)
     }
 
-    /// A node's certificate that is good for some days, from now on; negative: it has ended.
+    /// Issues a node certificate that expires in `days` days, or has already expired if `days` is
+    /// negative.
     pub(super) fn node_for(&self, node: &str, days: i32) -> Result<Vec<u8>, ErrorStack> {
         let key = key()?;
         let mut builder = begin(node, &key, days)?;
@@ -111,7 +113,7 @@ fn begin(common: &str, key: &PKey<Private>, days: i32) -> Result<X509Builder, Er
     builder.set_serial_number(&*serial.to_asn1_integer()?)?;
     builder.set_subject_name(&*name(common)?)?;
     builder.set_pubkey(key)?;
-    // Clocks of new machines are not always right: good since yesterday.
+    // Backdate by one day, because the clocks of new machines may be wrong.
     let day = 86_400;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let now = i64::try_from(now).unwrap_or(i64::MAX / 2);

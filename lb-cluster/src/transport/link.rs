@@ -1,4 +1,4 @@
-//! The way to one peer: a connection that is made when it is needed and used again while it lasts.
+//! Client side of the transport: a lazily established, reused connection to one peer.
 
 use super::frame::{self, Kind};
 use super::{Error, Greeting, HANDSHAKE, Identity};
@@ -13,41 +13,42 @@ use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-/// A connection, of which short frames are read at once.
+/// Buffered TLS stream, so that a small frame takes a single read.
 pub(super) type Stream = BufReader<SslStream<TcpStream>>;
-/// How short these are, in bytes.
+/// Size of the read buffer, in bytes.
 const SHORT: usize = 512;
 
-/// A connection whose encryption stands.
+/// Adds a read buffer to an established TLS stream.
 pub(super) fn buffered(stream: SslStream<TcpStream>) -> Stream {
     BufReader::with_capacity(SHORT, stream)
 }
 
-/// The node that calls.
+/// Local identity and settings presented in a handshake.
 #[derive(Clone)]
 pub struct Caller {
-    /// The proof of who it is.
+    /// Credentials of this node.
     pub identity: Identity,
-    /// This node: its name, and the address that its connections come from.
+    /// This node's name, and the source address of its connections.
     pub me: Member,
-    /// What all nodes of the cluster must have alike.
+    /// Settings fingerprint, which must be equal on all nodes of the cluster.
     pub terms: Vec<u8>,
 }
 
-/// A connection that is being encrypted, by a task of its own: on a long way or a slow machine that takes longer than any one call may.
+/// Handshake running in its own task, because on a slow link or machine it can outlast a single
+/// call's timeout.
 struct Handshake {
     task: JoinHandle<Result<Stream, Error>>,
     since: Instant,
 }
 
-/// The connection of a way, or the one that is being made.
+/// A link's established connection or handshake in progress.
 #[derive(Default)]
 pub(crate) struct Connection {
     stream: Option<Stream>,
     handshake: Option<Handshake>,
 }
 
-/// A way to one peer, for one request at a time.
+/// Client for one peer, with one request in flight at a time.
 pub struct Link {
     caller: Caller,
     peer: Member,
@@ -56,41 +57,42 @@ pub struct Link {
 }
 
 impl Link {
-    /// A way that is not yet gone.
+    /// Creates a link that connects on first use.
     pub fn new(caller: Caller, peer: Member) -> Self {
         Self { caller, peer, connection: Connection::default(), sent: false }
     }
 
-    /// Leaves the connection, if there is one, to another way to the same peer.
+    /// Detaches the connection, if any, for reuse by another link to the same peer.
     pub(crate) fn leave(&mut self) -> Option<Connection> {
         let left = std::mem::take(&mut self.connection);
         (left.stream.is_some() || left.handshake.is_some()).then_some(left)
     }
 
-    /// Goes on with the connection of another way to the same peer.
+    /// Adopts a connection detached from another link to the same peer.
     pub(crate) fn resume(&mut self, connection: Connection) {
         self.connection = connection;
     }
 
-    /// The peer may have heard what it was asked last.
+    /// Returns whether the last request may have reached the peer.
     pub fn was_sent(&self) -> bool {
         self.sent
     }
 
-    /// Asks, and waits for the answer no longer than `limit`.
+    /// Sends a request and waits at most `limit` for the response.
     ///
-    /// A connection that served before may have died unseen: the request then goes over a fresh one, within the same
-    /// limit. Requests of Raft may be repeated.
+    /// If a reused connection turns out to be dead, the request is resent on a new one within the
+    /// same limit. Raft requests are safe to repeat.
     ///
     /// # Errors
-    /// There is no answer, and the connection is closed; or the peer refuses.
+    /// Fails if the peer rejects the request, or if no response arrives, in which case the
+    /// connection is closed.
     pub async fn call(&mut self, request: &[u8], limit: Duration) -> Result<Vec<u8>, Error> {
         #[cfg(test)]
         if crate::sim::now().is_some() {
             self.sent = true;
             return crate::sim::call(&self.caller, &self.peer, request, limit).await;
         }
-        // Taken out, so that a call that is dropped half-way leaves no answer behind for the next one.
+        // Take the stream, so that a cancelled call cannot leave its response for the next call.
         let kept = self.connection.stream.take().filter(is_open);
         self.sent = false;
         let mut sent = false;
@@ -117,7 +119,7 @@ impl Link {
         }
     }
 
-    /// A new connection, or the one for which an earlier call had too little time.
+    /// Establishes a connection, resuming a handshake that an earlier call left unfinished.
     pub(super) async fn connect(&mut self) -> Result<Stream, Error> {
         if let Some(begun) =
             self.connection.handshake.as_mut().filter(|begun| begun.since.elapsed() < HANDSHAKE)
@@ -128,7 +130,8 @@ impl Link {
                 return Ok(stream);
             }
         }
-        // Each call dials anew: a node that was away answers the next one, and not when the kernel repeats itself.
+        // Restart the TCP connect on every call, so that a recovered node is reached without
+        // waiting for a SYN retransmission.
         let tcp = dial(self.caller.me.address.ip(), self.peer.address).await?;
         let handshake = timeout(HANDSHAKE, handshake(self.caller.clone(), self.peer.clone(), tcp));
         let handshake = async { handshake.await.unwrap_or(Err(Error::Late(HANDSHAKE))) };
@@ -147,7 +150,7 @@ async fn dial(from: IpAddr, to: SocketAddr) -> std::io::Result<TcpStream> {
     Ok(tcp)
 }
 
-/// Encrypts a connection, and makes sure that the peer is the one that was called.
+/// Performs the client handshake and verifies the peer's name and settings fingerprint.
 async fn handshake(caller: Caller, peer: Member, tcp: TcpStream) -> Result<Stream, Error> {
     let mut stream =
         SslStream::new(caller.identity.session()?, tcp).map_err(|error| Error::Tls(error.to_string()))?;
@@ -165,14 +168,14 @@ async fn handshake(caller: Caller, peer: Member, tcp: TcpStream) -> Result<Strea
     Ok(stream)
 }
 
-/// False when the peer has closed it.
+/// Returns false if the peer has closed the connection.
 fn is_open(stream: &Stream) -> bool {
     !matches!(stream.get_ref().get_ref().peek(&mut [0]).now_or_never(), Some(Ok(0) | Err(_)))
 }
 
 async fn ask(stream: &mut Stream, request: &[u8]) -> Result<(Kind, Vec<u8>), Error> {
     frame::write(stream, Kind::Request, request).await?;
-    // The caller's limit ends the waiting.
+    // No timeout here; the caller applies its own.
     match frame::read(stream, Duration::MAX).await? {
         None => Err(std::io::Error::from(std::io::ErrorKind::UnexpectedEof).into()),
         Some(answer @ (Kind::Answer | Kind::Refusal, _)) => Ok(answer),
@@ -180,13 +183,13 @@ async fn ask(stream: &mut Stream, request: &[u8]) -> Result<(Kind, Vec<u8>), Err
     }
 }
 
-/// Says who one is.
+/// Sends this node's name and settings fingerprint.
 pub(super) async fn greet(stream: &mut Stream, greeting: &Greeting) -> Result<(), Error> {
     let body = postcard::to_allocvec(greeting).map_err(|_| Error::Malformed("a greeting too long"))?;
     frame::write(stream, Kind::Greeting, &body).await
 }
 
-/// Hears who the other is.
+/// Receives the peer's name and settings fingerprint.
 pub(super) async fn greeted(stream: &mut Stream) -> Result<Greeting, Error> {
     match frame::read(stream, HANDSHAKE).await? {
         Some((Kind::Greeting, body)) => {

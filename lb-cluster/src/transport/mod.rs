@@ -1,8 +1,10 @@
-//! How nodes talk: framed requests and answers over TCP, under mutual TLS or a shared key. What they say is bytes here.
+//! Transport between nodes: framed requests and responses over TCP, secured by mutual TLS or a
+//! pre-shared key. Payloads are opaque bytes.
 //!
-//! A stranger gets nothing. A connection whose source is no member's address is closed before a byte of it is read;
-//! handshakes are few at a time and bounded; a peer proves its name by its certificate (or that it has the secret),
-//! and must name the terms of this cluster before it is heard. Whatever else arrives ends the connection and is counted.
+//! A connection from an address that belongs to no member is closed before any byte is read.
+//! Handshakes are limited in number and duration. A peer must prove its name by certificate (or
+//! possession of the secret) and present the cluster's settings fingerprint before it may send
+//! requests. Anything else closes the connection and is counted.
 
 mod counters;
 mod frame;
@@ -24,48 +26,48 @@ use serde::{Deserialize, Serialize};
 use std::io;
 use std::time::Duration;
 
-/// Within which a connection stands, is encrypted, and both sides know each other.
+/// Timeout for the TLS handshake and the exchange of node identities.
 const HANDSHAKE: Duration = Duration::from_secs(2);
-/// Within which a frame has arrived, from its first byte on.
+/// Timeout for transferring one frame, from its first byte.
 const FRAME: Duration = Duration::from_secs(2);
 
-/// Why a request has no answer.
+/// Error of a request to a peer.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Nobody is there, or the connection broke.
+    /// The connection could not be established or was lost.
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// The encryption was refused, by either side.
+    /// TLS setup or the TLS handshake failed, on either side.
     #[error("TLS: {0}")]
     Tls(String),
-    /// The peer is not who was called.
+    /// The peer is not the expected node.
     #[error("{called} was called, and {answered} answered")]
     WrongPeer {
-        /// The node that was called.
+        /// Node that was expected.
         called: String,
-        /// The node that answered.
+        /// Name that the peer presented.
         answered: String,
     },
-    /// The peer has other terms: another cluster, or other election timeouts.
+    /// The peer's settings fingerprint differs: another cluster, or other election timeouts.
     #[error("its cluster section differs from this node's")]
     OtherTerms,
-    /// What came is no frame.
+    /// The peer sent an invalid frame.
     #[error("malformed frame: {0}")]
     Malformed(&'static str),
-    /// The peer could not do what it was asked.
+    /// The peer rejected the request, for the given reason.
     #[error("{0}")]
     Refused(String),
-    /// The answer took too long.
+    /// No response arrived within the timeout.
     #[error("no answer within {} ms", .0.as_millis())]
     Late(Duration),
 }
 
-/// What each side says first.
+/// First message of each side after the TLS handshake.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Greeting {
-    /// The node's name.
+    /// Name of the sending node.
     name: String,
-    /// What all nodes of a cluster must have alike.
+    /// Settings fingerprint, which must be equal on all nodes of a cluster.
     terms: Vec<u8>,
 }
 

@@ -1,42 +1,42 @@
-//! The members that may connect.
+//! Allow list of the nodes that may connect.
 
 use crate::state::Member;
 use std::net::IpAddr;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The members as the transport knows them; clones are the same. It changes when the membership does.
+/// Shared allow list of peers, updated when the membership changes.
 #[derive(Clone, Debug, Default)]
 pub struct Roster(Arc<RwLock<Known>>);
 
 #[derive(Debug, Default)]
 struct Known {
     members: Vec<Member>,
-    /// Nodes that members know.
+    /// Additional nodes that members have reported as part of the cluster.
     vouched: Vec<Member>,
 }
 
 impl Roster {
-    /// A roster of these.
+    /// Creates a roster of `members`.
     pub fn new(members: Vec<Member>) -> Self {
         Self(Arc::new(RwLock::new(Known { members, vouched: Vec::new() })))
     }
 
-    /// Has these take the place of those before. Standing connections of who left end with their next request.
+    /// Replaces the members. A removed node's connections are closed at their next request.
     pub fn replace(&self, members: Vec<Member>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).members = members;
     }
 
-    /// Has these be let in as well, on the word of members, in place of those before.
+    /// Replaces the additional nodes that are admitted because members report them.
     pub fn vouch(&self, vouched: Vec<Member>) {
         self.0.write().unwrap_or_else(PoisonError::into_inner).vouched = vouched;
     }
 
-    /// True when somebody has this address.
+    /// Returns whether any allowed node has the address `source`.
     pub(super) fn knows(&self, source: IpAddr) -> bool {
         self.find(|member| member.address.ip() == source).is_some()
     }
 
-    /// The member that has both this name and this address.
+    /// Returns the allowed node with this name and source address.
     pub(crate) fn member(&self, name: &str, source: IpAddr) -> Option<Member> {
         self.find(|member| member.name == name && member.address.ip() == source)
     }
@@ -64,7 +64,7 @@ mod tests {
         roster.vouch(vec![member("d", 4)]);
         assert!(roster.knows(address(4)) && roster.member("d", address(4)).is_some());
         assert_eq!(roster.member("d", address(1)), None);
-        // A change of the membership that is older does not shut it out again.
+        // Applying an older membership change does not revoke the vouched node.
         roster.replace(vec![member("a", 1), member("b", 2)]);
         assert!(roster.knows(address(4)));
         roster.vouch(Vec::new());

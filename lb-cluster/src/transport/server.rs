@@ -1,4 +1,5 @@
-//! The side that listens. Behind one address there may be several doors: which one a member means, its terms say.
+//! Server side of the transport. Several services can share one listener; a peer selects one by its
+//! settings fingerprint.
 
 use super::counters::Event;
 use super::frame::{self, Kind};
@@ -14,21 +15,22 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 use tokio_openssl::SslStream;
 
-/// Connections that one source may have: for requests, heartbeats and snapshots of a few members that share an address.
+/// Maximum connections per source address and service: enough for the requests, heartbeats and
+/// snapshots of a few members on one host.
 const PER_SOURCE: usize = 32;
-/// How long a connection may be silent.
+/// Time after which an idle connection is closed.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Answers requests.
+/// Handler for requests from authenticated peers.
 pub trait Handler: Send + Sync + 'static {
-    /// Answers a member's request.
+    /// Handles one request from `peer` and returns the response.
     ///
     /// # Errors
-    /// Why there is no answer; the peer is told.
+    /// The error message is sent to the peer as a refusal.
     fn handle(&self, peer: &Member, request: &[u8]) -> impl Future<Output = Result<Vec<u8>, String>> + Send;
 }
 
-/// A handler, and the members that may ask it.
+/// Registered service: a request handler and the peers allowed to use it.
 struct Door<H> {
     me: Caller,
     roster: Roster,
@@ -36,7 +38,8 @@ struct Door<H> {
     handler: H,
 }
 
-/// The doors behind one address, which open and close while it is listened on; clones are the same.
+/// Shared registry of the services on one listener. Services can be added and removed while it
+/// runs.
 pub struct Doors<H>(Arc<RwLock<Vec<Arc<Door<H>>>>>);
 
 impl<H> Clone for Doors<H> {
@@ -51,7 +54,7 @@ impl<H> Default for Doors<H> {
     }
 }
 
-/// A door is open for as long as this lives.
+/// Guard that unregisters a service when dropped.
 struct Open<H> {
     doors: Doors<H>,
     door: Arc<Door<H>>,
@@ -71,13 +74,14 @@ impl<H: Handler> Doors<H> {
         Open { doors: self.clone(), door }
     }
 
-    /// Answers members of these terms, wherever [`serve_all`] listens, until it is dropped.
+    /// Registers `handler` for peers with the fingerprint of `me` on the [`serve_all`] listener,
+    /// until the future is dropped.
     pub async fn answer(self, me: Caller, roster: Roster, counters: Arc<Counters>, handler: H) {
         let _open = self.open(me, roster, counters, handler);
         std::future::pending::<()>().await;
     }
 
-    /// The door for these terms.
+    /// Returns the first service that satisfies `which`.
     fn find(&self, which: impl Fn(&Door<H>) -> bool) -> Option<Arc<Door<H>>> {
         self.0.read().unwrap_or_else(PoisonError::into_inner).iter().find(|door| which(door)).cloned()
     }
@@ -87,15 +91,15 @@ impl<H: Handler> Doors<H> {
     }
 }
 
-/// The side that listens at one address.
+/// State of one listener.
 struct Server<H> {
-    /// The door at which whoever means no other one is received.
+    /// Default service, used when a peer's fingerprint matches no other.
     front: Arc<Door<H>>,
     doors: Doors<H>,
     sources: Mutex<HashMap<IpAddr, usize>>,
 }
 
-/// Accepts members, and answers them, until it is dropped.
+/// Accepts peers and serves their requests until the future is dropped.
 pub async fn serve(
     listener: TcpListener,
     me: Caller,
@@ -106,7 +110,8 @@ pub async fn serve(
     serve_all(listener, Doors::default(), me, roster, counters, handler).await;
 }
 
-/// Accepts members for these doors as well, until it is dropped.
+/// Accepts peers for `handler` and for the services registered in `doors`, until the future is
+/// dropped.
 pub async fn serve_all<H: Handler>(
     listener: TcpListener,
     doors: Doors<H>,
@@ -126,7 +131,8 @@ pub async fn serve_all<H: Handler>(
                         connections.spawn(connection(Arc::clone(&server), place, stream, source));
                     }
                 }
-                // Out of descriptors, for instance: there will be some again.
+                // Accept errors such as descriptor exhaustion are transient, so retry after a
+                // pause.
                 Err(_) => tokio::time::sleep(Duration::from_millis(10)).await,
             },
             Some(_) = connections.join_next() => {}
@@ -134,7 +140,7 @@ pub async fn serve_all<H: Handler>(
     }
 }
 
-/// A source's place among those that are open.
+/// Slot in a source address's connection limit, released on drop.
 struct Place<H: Handler> {
     server: Arc<Server<H>>,
     source: IpAddr,
@@ -153,7 +159,7 @@ impl<H: Handler> Drop for Place<H> {
 }
 
 impl<H: Handler> Server<H> {
-    /// Whether a connection is looked at, before any byte of it.
+    /// Checks the source address and the connection limit before any byte is read.
     fn admit(self: &Arc<Self>, source: IpAddr) -> Option<Place<H>> {
         if self.doors.find(|door| door.roster.knows(source)).is_none() {
             self.front.counters.count(Event::Stranger);
@@ -170,7 +176,7 @@ impl<H: Handler> Server<H> {
         Some(Place { server: Arc::clone(self), source })
     }
 
-    /// The encryption, and who is who.
+    /// Performs the server handshake, selects the service and authenticates the peer.
     async fn handshake(
         &self,
         tcp: TcpStream,
@@ -189,7 +195,7 @@ impl<H: Handler> Server<H> {
         let Some(peer) = peer else {
             return Err(Error::WrongPeer { called: source.to_string(), answered: theirs.name });
         };
-        // Only a member hears what this cluster's terms are.
+        // Reveal the settings fingerprint only to an authenticated member.
         let greeting = Greeting { name: door.me.me.name.clone(), terms: door.me.terms.clone() };
         greet(&mut stream, &greeting).await?;
         if theirs.terms == door.me.terms { Ok((stream, peer, door)) } else { Err(Error::OtherTerms) }
@@ -197,7 +203,7 @@ impl<H: Handler> Server<H> {
 }
 
 impl<H: Handler> Door<H> {
-    /// Requests of one member, one after the other.
+    /// Serves one peer's requests sequentially until it disconnects or is removed.
     async fn converse(&self, stream: &mut Stream, peer: &Member) -> Result<(), Error> {
         while let Some((kind, request)) = frame::read(stream, IDLE).await? {
             if kind != Kind::Request {

@@ -11,7 +11,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
 const SOON: Duration = Duration::from_secs(5);
 
-/// Answers with the name of who asked, and what it asked.
+/// Handler that echoes the peer's name and request.
 struct Echo;
 
 impl Handler for Echo {
@@ -23,7 +23,7 @@ impl Handler for Echo {
     }
 }
 
-/// A node that listens, among others on loopback addresses that connect to it.
+/// Test server on a loopback address. Its clients connect from other loopback addresses.
 struct Stand {
     server: Member,
     roster: Roster,
@@ -75,7 +75,7 @@ impl Stand {
         socket.connect(self.server.address).await.unwrap()
     }
 
-    /// Waits until a counter says so.
+    /// Waits until the server's counters satisfy the predicate.
     async fn until(&self, what: impl Fn(Counted) -> bool) {
         let reached = async {
             while !what(self.counters.read()) {
@@ -128,7 +128,7 @@ async fn a_renewed_identity_counts_from_the_next_connection_on() {
     assert!(stand.link("lb2", 2, named(&old, "lb2"), b"terms").call(b"hello", SOON).await.is_err());
     let mut renewed = stand.link("lb2", 2, named(&new, "lb2"), b"terms");
     assert_eq!(renewed.call(b"hello", SOON).await.unwrap(), b"lb2: hello");
-    // What it proves itself by is of the same kind.
+    // Renewal cannot switch from certificates to a secret.
     let secret = Identity::new(&Credentials::Secret(b"0123456789abcdef".to_vec())).unwrap();
     own.renew(&secret);
     assert!(own.days_left().is_some());
@@ -138,7 +138,8 @@ async fn a_renewed_identity_counts_from_the_next_connection_on() {
 async fn who_cannot_prove_its_name_gets_nothing() {
     let (authority, other) = (Authority::new().unwrap(), Authority::new().unwrap());
     let stand = stand(named(&authority, "lb1")).await;
-    // Signed by another; but trusting the right one, so that it is the server that refuses.
+    // The client trusts the right CA but is signed by another, so the server is the side that
+    // rejects.
     let foreign = other.node("lb2").unwrap();
     let wrong_ca = identity(&authority, &foreign);
     let expired = identity(&authority, &authority.node_for("lb2", 0).unwrap());
@@ -149,7 +150,8 @@ async fn who_cannot_prove_its_name_gets_nothing() {
         link.call(b"hello", SOON).await.unwrap_err();
         stand.until(|counted| counted.handshakes == count).await;
     }
-    // The right certificate from another member's address, and under a name that is nobody's.
+    // A valid certificate fails from another member's address, and so does a name that is not in
+    // the roster.
     stand.link("lb2", 1, named(&authority, "lb2"), b"terms").call(b"hello", SOON).await.unwrap_err();
     stand.link("lb9", 2, named(&authority, "lb9"), b"terms").call(b"hello", SOON).await.unwrap_err();
     stand.until(|counted| counted.handshakes == 6).await;
@@ -246,7 +248,7 @@ async fn random_and_slow_bytes_are_no_handshake() {
     let mut noise = stand.raw(2).await;
     noise.write_all(&[0x5a; 4096]).await.unwrap();
     stand.until(|counted| counted.handshakes == 1).await;
-    // A handshake's first bytes, and then nothing: the place is free again when time is up.
+    // A handshake that stalls after its first bytes times out and frees its slot.
     let mut slow = stand.raw(2).await;
     slow.write_all(&[0x16, 0x03, 0x01]).await.unwrap();
     stand.until(|counted| counted.handshakes == 2).await;
@@ -289,7 +291,7 @@ async fn a_call_survives_a_connection_that_died_unseen() {
     again.abort();
 }
 
-/// Passes bytes on, each some time after it came.
+/// Copies bytes from `from` to `to`, delaying each read by `DELAY`.
 async fn late(mut from: impl AsyncRead + Unpin, mut to: impl AsyncWrite + Unpin) {
     let mut bytes = [0; 4096];
     while let Ok(length @ 1..) = from.read(&mut bytes).await {
@@ -316,7 +318,7 @@ async fn a_node_is_reached_although_a_handshake_takes_longer_than_a_call_may() {
             tokio::spawn(late(beyond.0, near.1));
         }
     };
-    // There and back three times: for the keys, the greetings, and the question.
+    // A first call needs three round trips: TLS, identity exchange and the request.
     let calls = async { while link.call(b"hello", DELAY * 4).await.is_err() {} };
     let reached = async {
         tokio::select! { () = way => false, () = calls => true }
