@@ -1,5 +1,7 @@
-//! Certificates, lists of them, and keys of session tickets, which all nodes have alike in memory. Private keys are among it, so that
-//! nothing of it goes through the log, or to any disk: a node that starts hears of it from the others.
+//! In-memory replication of certificates, certificate lists and TLS ticket keys.
+//!
+//! The data includes private keys, so it never enters the Raft log or reaches a disk. A starting
+//! node fetches it from its peers.
 
 mod notes;
 
@@ -20,20 +22,22 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 use tokio::sync::{oneshot, watch};
 
-/// How often it is looked who is in the cluster, and how soon a node is asked again that was not reached.
+/// Interval between membership polls, and delay before retrying an unreachable peer.
 const GREETING: Duration = Duration::from_secs(1);
-/// How often nodes compare what they have: changes are told at once, so there is something to be found only where one got lost.
+/// Interval between anti-entropy comparisons. Changes are pushed immediately, so a comparison only
+/// repairs lost messages.
 const COMPARISON: Duration = Duration::from_secs(3);
-/// How long an answer may take.
+/// Timeout for a peer's response.
 const LIMIT: Duration = Duration::from_secs(2);
-/// A new leader has heard the others by then.
+/// Time a new leader waits to sync with its peers before it rotates the ticket secrets.
 const SETTLED: Duration = Duration::from_secs(5);
-/// How long a secret seals tickets, in seconds: one of three does at a time.
+/// Rotation period of the ticket secrets, in seconds. One of the three secrets encrypts new tickets
+/// at any time.
 const ROTATION: i64 = 8 * 3600;
-/// The note that keys of tickets are made of.
+/// Name of the record that holds the secrets from which ticket keys are derived.
 const SEEDS: &str = "seeds";
 
-/// The notes of this node; clones share them.
+/// Shared handle to this node's replicated TLS records.
 #[derive(Clone, Default)]
 pub(crate) struct Mirror(Arc<Inner>);
 
@@ -41,20 +45,22 @@ pub(crate) struct Mirror(Arc<Inner>);
 struct Inner {
     notes: Mutex<Notes>,
     me: Mutex<Option<NodeId>>,
-    /// Notes to be applied to the engine, by name; true: the note is new.
+    /// Records not yet applied to the engine, by name. The flag marks a live change rather than
+    /// catch-up.
     due: Mutex<BTreeMap<String, (Body, bool)>>,
-    /// Wakes the thread that makes it.
+    /// Wakes the thread that applies pending records.
     bell: Mutex<Option<mpsc::SyncSender<Done>>>,
     written: watch::Sender<()>,
     leads: AtomicBool,
-    /// This node has had all notes of another: any that comes from now on is new.
+    /// Whether the initial sync with a peer is complete. Records received afterwards are live
+    /// changes.
     is_level: AtomicBool,
 }
 
-/// Told when all that is due has been made, if somebody waits for that.
+/// Optional channel that is signalled once the pending records have been processed.
 type Done = Option<mpsc::SyncSender<()>>;
 
-/// Calls that wait for the thread; what is due waits elsewhere.
+/// Capacity of the wake-up channel. The pending records themselves are stored in `due`.
 const CALLS: usize = 8;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -62,7 +68,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Mirror {
-    /// The engine runs: it gets what there is, and what comes.
+    /// Starts the thread that applies existing and future records to the engine.
     pub(crate) fn begin(&self, stage: &Arc<Stage>) {
         let (bell, rung) = mpsc::sync_channel::<Done>(CALLS);
         let (inner, stage) = (Arc::downgrade(&self.0), Arc::clone(stage));
@@ -85,7 +91,8 @@ impl Mirror {
         self.again(Duration::ZERO);
     }
 
-    /// The engine has another plan, which does not know what commands have changed. Waits until it does, but no longer than that.
+    /// Reapplies all records after a reload, since the new plan lacks runtime changes. Blocks for
+    /// at most `limit`.
     pub(crate) fn again(&self, limit: Duration) {
         {
             let (notes, mut due) = (lock(&self.0.notes), lock(&self.0.due));
@@ -98,7 +105,7 @@ impl Mirror {
         let _ = told.recv_timeout(limit);
     }
 
-    /// Has something made on the engine.
+    /// Queues a record to be applied to the engine.
     fn order(&self, name: String, body: Body, is_new: bool) {
         lock(&self.0.due).insert(name, (body, is_new));
         self.ring(None);
@@ -106,12 +113,12 @@ impl Mirror {
 
     fn ring(&self, done: Done) {
         if let Some(bell) = &*lock(&self.0.bell) {
-            // Where there is no room, the thread is to look again anyway.
+            // A full channel means that a wake-up is already pending.
             let _ = bell.try_send(done);
         }
     }
 
-    /// Tells the others what a command has changed here.
+    /// Replicates TLS files changed by a local runtime API command.
     pub(crate) fn spread(&self, copies: Vec<FileCopy>) {
         for copy in copies {
             self.write(copy.key(), Body::File(copy));
@@ -132,12 +139,12 @@ impl Mirror {
         }
     }
 
-    /// This node leads, as far as it knows.
+    /// Returns whether this node was the leader at the last status poll.
     pub(crate) fn leads(&self) -> bool {
         self.0.leads.load(Ordering::Relaxed)
     }
 
-    /// Hears another node, and gives the answer.
+    /// Merges a peer's sync message and returns the response.
     pub(crate) fn hear(&self, letter: &Letter) -> Letter {
         self.take(letter);
         lock(&self.0.notes).letter(Some(letter))
@@ -162,7 +169,7 @@ impl Mirror {
         made.into_iter().for_each(|(name, body)| self.order(name, body, is_new));
     }
 
-    /// Has the secrets of tickets changed when it is time; `age`: how long this node has led.
+    /// Rotates the ticket secrets if due. `age` is the time since this node became leader.
     fn rotate(&self, age: Duration) {
         let now = unix_seconds();
         let known = match lock(&self.0.notes).get(SEEDS) {
@@ -174,7 +181,8 @@ impl Mirror {
         }
         let Some(next) = lb_core::tls::secret() else { return };
         let seeds: Seeds = match known {
-            // The last one seals nothing before all nodes know it.
+            // The newest secret encrypts nothing until the next rotation, by when all nodes have
+            // it.
             Some(([_, second, last], _)) => [second, last, next],
             None => match (lb_core::tls::secret(), lb_core::tls::secret()) {
                 (Some(first), Some(second)) => [first, second, next],
@@ -191,7 +199,8 @@ fn unix_seconds() -> i64 {
     i64::try_from(wall_millis() / 1000).unwrap_or(i64::MAX)
 }
 
-/// Makes on the engine what is due. What cannot be made yet stays: a list may come before a certificate of it.
+/// Applies pending records to the engine. Records that fail stay pending, because a certificate
+/// list may arrive before one of its certificates.
 fn make(inner: &Inner, stage: &Stage) {
     let mut left = std::mem::take(&mut *lock(&inner.due));
     loop {
@@ -209,7 +218,7 @@ fn make(inner: &Inner, stage: &Stage) {
             }
             made.is_err()
         });
-        // Each that is made may be what another one waits for.
+        // Repeat while there is progress: an applied record may be a dependency of another.
         if left.is_empty() || left.len() == before {
             break;
         }
@@ -220,7 +229,7 @@ fn make(inner: &Inner, stage: &Stage) {
     }
 }
 
-/// Compares what nodes have until it is dropped.
+/// Synchronises TLS records with all peers until the future is dropped.
 pub(crate) async fn run(node: Arc<Node>, mirror: Mirror, view: watch::Receiver<Option<View>>) {
     let mut talks = Tasks::new();
     let mut peers: BTreeMap<NodeId, (Member, oneshot::Sender<Infallible>)> = BTreeMap::new();
@@ -262,11 +271,12 @@ pub(crate) async fn run(node: Arc<Node>, mirror: Mirror, view: watch::Receiver<O
     }
 }
 
-/// Writes to one node: at once when something has changed, and now and then to compare.
+/// Synchronises with one peer, immediately after each change and periodically otherwise.
 async fn talk(mut line: Line, mirror: Mirror) {
     let mut written = mirror.0.written.subscribe();
     let mut heard: Option<Letter> = None;
-    // The notes that both had before: where nothing moves any more, one of the nodes has no room.
+    // Both digests in the previous round. If neither changes, one node is at capacity and retrying
+    // is futile.
     let mut before = None;
     loop {
         written.borrow_and_update();

@@ -1,4 +1,4 @@
-//! Tells the others what this node's files say, and the operator when those of others say something else.
+//! Publishes fingerprints of the local proxy sections and warns when they differ between nodes.
 
 use super::Common;
 use crate::raft::{Node, Seat};
@@ -9,19 +9,19 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// How often it looks.
+/// Interval between configuration comparisons.
 pub(super) const EVERY: Duration = Duration::from_millis(500);
-/// Within which a decision is made, or another attempt.
+/// Timeout for committing this node's fingerprints; the next comparison retries.
 const LIMIT: Duration = Duration::from_secs(2);
-/// Differences that one message names.
+/// Maximum number of differences listed in one warning.
 const NAMED: usize = 8;
 
-/// What the operator knows.
+/// Detects configuration drift between nodes and tracks the differences already reported.
 pub(super) struct Agreement {
     told: BTreeSet<Difference>,
-    /// This node's files, as its engine reads them.
+    /// Names and fingerprints of the sections that the local engine has loaded.
     sections: watch::Receiver<Option<Vec<(String, u64)>>>,
-    /// The place in the log and the members that it was last looked at with.
+    /// Log index and membership at the last comparison.
     looked: Option<(u64, Vec<Seat>)>,
 }
 
@@ -30,7 +30,8 @@ impl Agreement {
         Self { told: BTreeSet::new(), sections: common.sections.subscribe(), looked: None }
     }
 
-    /// Compares the files of all nodes, where anything has changed. Changes of this node's files are told first.
+    /// Compares the configurations of all nodes if anything has changed. Local changes are
+    /// published first.
     pub(super) async fn look(&mut self, node: &Node, common: &Common) {
         let status = node.status();
         let place = common.replica.look(|_, place| place);
@@ -44,7 +45,7 @@ impl Agreement {
         let own = Sections::new(status.node, seat.member.name.clone(), sections);
         let is_known = common.replica.look(|state, _| state.files().of(own.node) == Some(&own));
         if !is_known {
-            // Where nobody decides, the next look tries again.
+            // If the commit fails, the next comparison retries.
             let _ = node.agree(Decision::Sections(own), now() + LIMIT).await;
             return;
         }

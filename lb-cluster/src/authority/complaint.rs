@@ -1,12 +1,12 @@
-//! Changes that this node cannot make, told without flooding anybody.
+//! Rate-limited warnings about committed changes that this node cannot apply.
 
 use crate::state::{Entry, describe};
 use std::time::{Duration, Instant};
 
-/// Between two tellings.
+/// Minimum interval between warnings.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// Changes that could not be made, and have not been told.
+/// Summary of the apply failures that have not been logged yet.
 #[derive(Debug, Default)]
 pub(super) struct Complaint {
     told: Option<Instant>,
@@ -15,18 +15,18 @@ pub(super) struct Complaint {
 }
 
 impl Complaint {
-    /// Counts a change that could not be made.
+    /// Records a change that could not be applied.
     pub(super) fn note(&mut self, entry: &Entry, why: &str) {
         self.count += 1;
         self.last = format!("{}: {}", describe(&entry.change), why.trim_end_matches('.'));
     }
 
-    /// When there is something to tell.
+    /// Returns when the next warning is due, or `None` if no failure is pending.
     pub(super) fn due(&self) -> Option<Instant> {
         (self.count > 0).then(|| self.told.map_or_else(Instant::now, |told| told + PAUSE))
     }
 
-    /// What is to be told now.
+    /// Returns the warning if one is due, and resets the summary.
     pub(super) fn tell(&mut self) -> Option<String> {
         if self.due()? > Instant::now() {
             return None;

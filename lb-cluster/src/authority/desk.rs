@@ -1,4 +1,4 @@
-//! Questions of sessions, answered on the cluster's thread.
+//! Serves requests from runtime API sessions on the cluster thread.
 
 use super::Questions;
 use super::agreement::{Agreement, EVERY};
@@ -10,24 +10,24 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// Questions that are worked on at a time; more wait.
+/// Maximum number of requests processed concurrently; further requests stay queued.
 const AT_ONCE: usize = 64;
-/// How long a look at the log may take after the start, before another is taken.
+/// Timeout of each attempt to obtain the read index at start-up.
 const LOOK: Duration = Duration::from_secs(2);
 
-/// What is asked.
+/// Request from a runtime API session to the cluster thread.
 pub(crate) enum Ask {
-    /// Have this decided.
+    /// Commits `decision` through Raft.
     Agree {
         decision: Decision,
         deadline: Instant,
         answer: oneshot::Sender<Result<(u64, Outcome), Undecided>>,
     },
-    /// How far is the log?
+    /// Obtains the leader's read index.
     Place { deadline: Instant, answer: oneshot::Sender<Result<u64, String>> },
 }
 
-/// Answers for as long as the node runs. All that it works on ends with it.
+/// Serves requests while the node runs. Dropping the future cancels all requests in flight.
 pub(crate) async fn serve(node: Arc<Node>, questions: Questions) {
     let Questions { common, mut asks } = questions;
     let mut work = FuturesUnordered::new();
@@ -63,7 +63,7 @@ pub(crate) async fn serve(node: Arc<Node>, questions: Questions) {
 }
 
 async fn answer(node: &Node, ask: Ask) {
-    // The session that asked may have ended.
+    // Send errors are ignored: the requesting session may have ended.
     match ask {
         Ask::Agree { decision, deadline, answer } => {
             let _ = answer.send(node.agree(decision, deadline).await);

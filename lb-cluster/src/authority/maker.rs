@@ -1,4 +1,4 @@
-//! Makes what the cluster has decided on this node's engine, in the order of the log.
+//! Applies committed runtime API changes to this node's engine, in log order.
 
 use super::Common;
 use super::complaint::Complaint;
@@ -15,28 +15,28 @@ use std::time::{Duration, Instant};
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::UnboundedReceiver;
 
-/// How often servers are looked at that cannot be deleted as long as they have connections.
+/// Interval between attempts to delete a server that still has connections.
 const RETRY: Duration = Duration::from_millis(200);
 
-/// What it is told.
+/// Command sent to the applier thread.
 pub(super) enum Order {
-    /// There is another plan: what of it does not know what commands changed must learn it.
+    /// Reapplies runtime changes to the new plan after a reload.
     Replay(SyncSender<()>),
 }
 
-/// The thread's work.
+/// State of the thread that applies committed changes to the engine.
 pub struct Maker {
     common: Arc<Common>,
     stage: Arc<Stage>,
-    /// What must wait until a server's connections are gone, in order.
+    /// Changes deferred until a server's connections have closed, in log order.
     delayed: Vec<Entry>,
     complaint: Complaint,
 }
 
-/// What became of one change.
+/// Result of applying one change.
 enum Made {
     Done(Applied),
-    /// This node's file says otherwise than the one did that it was made on.
+    /// Skipped because the local configuration differs from the one the change was based on.
     Beaten,
     Delayed,
 }
@@ -46,7 +46,8 @@ impl Maker {
         Self { common, stage, delayed: Vec::new(), complaint: Complaint::default() }
     }
 
-    /// Makes what is known already, then starts the thread, which ends when nobody orders any more.
+    /// Applies the changes already committed, then spawns the applier thread, which exits when
+    /// `orders` closes.
     pub(super) fn start(mut self, mut orders: UnboundedReceiver<Order>) -> io::Result<()> {
         let runtime = Builder::new_current_thread().enable_time().build()?;
         self.go_on();
@@ -83,7 +84,7 @@ impl Maker {
         Ok(())
     }
 
-    /// Makes what has been decided since.
+    /// Applies the entries committed since the last call.
     fn go_on(&mut self) {
         let made = *self.common.made.borrow();
         let replica = Arc::clone(&self.common.replica);
@@ -98,7 +99,7 @@ impl Maker {
             if !reaches {
                 self.remove_unknown(plan);
             }
-            // On an engine that nothing was made on yet, nothing is to be undone.
+            // A fresh engine has nothing to undo, so deletions are skipped.
             let fresh = made == 0;
             let entries = entries.into_iter().filter(|(_, entry)| !fresh || !is_gone(entry));
             let present_from = self.common.present_from.load(Ordering::Acquire);
@@ -107,7 +108,7 @@ impl Maker {
         self.common.made.send_replace(place);
     }
 
-    /// Makes again what a plan does not know that has come by a reload.
+    /// Reapplies the runtime changes that the new plan lacks after a reload.
     fn replay(&mut self) {
         let made = *self.common.made.borrow();
         let entries = self.common.replica.look(|state, _| state.changes().after(0));
@@ -124,7 +125,7 @@ impl Maker {
         });
     }
 
-    /// What could not be made since a server had connections.
+    /// Retries changes that were deferred because a server still had connections.
     fn retry(&mut self) {
         if self.delayed.is_empty() {
             return;
@@ -134,7 +135,7 @@ impl Maker {
         stage.with(|plan| self.make_all(plan, delayed.into_iter().map(|entry| (entry, true)).collect()));
     }
 
-    /// Deletes servers that commands added and that the cluster does not have.
+    /// Deletes dynamically added servers that no longer exist in the replicated state.
     fn remove_unknown(&mut self, plan: &Plan) {
         let added = admin::added_servers(plan);
         let gone: Vec<_> = self.common.replica.look(|state, _| {
@@ -146,8 +147,8 @@ impl Maker {
         }
     }
 
-    /// Makes changes in their order; each with whether it is new, or of a time that this node's file may not be of. Edits of one
-    /// list that follow one another are made together.
+    /// Applies changes in order, batching consecutive edits of one pattern list. The flag is true
+    /// for a live change and false for a replayed one, which may predate the local configuration.
     fn make_all(&mut self, plan: &Plan, entries: Vec<(Entry, bool)>) {
         let mut entries = entries.into_iter().peekable();
         while let Some((entry, is_new)) = entries.next() {
@@ -183,7 +184,7 @@ impl Maker {
         }
         let results = admin::settle_patterns(plan, list, edits);
         for ((entry, is_new), result) in counted.into_iter().zip(results) {
-            // What failed when it was new fails again.
+            // Ignore errors on replay: an edit that failed originally fails again.
             let result = if is_new { result } else { Ok(()) };
             self.tell(entry, Made::Done(result));
         }
@@ -233,7 +234,8 @@ impl Maker {
     }
 }
 
-/// True when this node's file says what that of the node did that was asked, or nothing.
+/// Returns whether `entry` still applies: the local configuration matches the proposer's for the
+/// changed setting, or does not define it.
 fn counts(plan: &Plan, entry: &Entry) -> bool {
     let own = if entry.base == 0 { 0 } else { entry.change.base(plan) };
     own == 0 || own == entry.base

@@ -1,8 +1,12 @@
-//! What operators change on one node holds on all: a change is proposed, committed, and made by the engine of each node in the
-//! order of the log; who asked hears of it when this node has made it. Who looks first hears how far the log is.
+//! Replication of runtime API commands.
 //!
-//! Three parties: sessions of the runtime API, on traffic threads; the [`desk`] on the cluster's thread, which talks to the
-//! other nodes; the [`maker`], a thread of its own, which changes the engine, since a long list takes time to arrange.
+//! A change is proposed, committed, and applied to every node's engine in log order. The client
+//! receives its response once the local node has applied the change. A read first waits for the
+//! node to catch up with the leader's read index.
+//!
+//! Three components take part: runtime API sessions on the traffic threads; [`desk`] on the cluster
+//! thread, which communicates with the other nodes; and [`maker`], which updates the engine on its
+//! own thread because large pattern lists are slow to rebuild.
 
 mod agreement;
 mod complaint;
@@ -31,52 +35,55 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, oneshot, watch};
 use waiting::Waiting;
 
-/// Questions that wait for the cluster's thread.
+/// Capacity of the request channel to the cluster thread.
 const ASKED: usize = 256;
-/// How long a reload waits until what commands changed is changed again.
+/// Maximum time a reload waits for runtime changes to be reapplied.
 const REPLAY: Duration = Duration::from_secs(10);
 
-/// What all parties share.
+/// State shared by the sessions, the cluster thread and the applier.
 #[derive(Debug)]
 pub(crate) struct Common {
     pub(crate) replica: Arc<Replica>,
     pub(crate) counts: Arc<Counts>,
     pub(crate) events: Events,
-    /// This node, in this life.
+    /// This node's ID and incarnation.
     me: (NodeId, u64),
     waiting: Waiting,
-    /// How far the engine is.
+    /// Log index up to which changes have been applied to the engine.
     made: watch::Sender<u64>,
-    /// What is behind this place was proposed while this node was there.
+    /// Read index obtained at start-up. Later entries are live changes; earlier ones are replayed
+    /// history.
     present_from: AtomicU64,
-    /// What this node's files say; none before the engine is there.
+    /// Names and fingerprints of the local configuration sections, or `None` until the engine has
+    /// started.
     sections: watch::Sender<Option<Vec<(String, u64)>>>,
 }
 
 impl Common {
-    /// What is behind this place is new; the first call counts.
+    /// Records the log index after which entries are live changes. Only the first call has an
+    /// effect.
     fn present(&self, place: u64) {
         let _ = self.present_from.compare_exchange(u64::MAX, place, Ordering::AcqRel, Ordering::Acquire);
     }
 }
 
-/// The authority of a node of a cluster.
+/// `Authority` of a cluster node, which replicates changes through the Raft log.
 pub struct Sharing {
     common: Arc<Common>,
     asks: mpsc::Sender<Ask>,
     orders: Mutex<Option<mpsc::UnboundedSender<Order>>>,
-    /// Shared tables, whose columns look at the engine's tables.
+    /// Table, secret and configuration replication, which also need access to the engine.
     shares: Shares,
 }
 
-/// What the cluster's thread needs of it.
+/// Receiving end of the sessions' requests, owned by the cluster thread.
 pub(crate) struct Questions {
     pub(crate) common: Arc<Common>,
     pub(crate) asks: mpsc::Receiver<Ask>,
 }
 
 impl Sharing {
-    /// For a node that starts; what it asks is answered by [`serve`].
+    /// Creates the authority and the request queue that must be passed to [`serve`].
     pub(crate) fn new(
         node: NodeId,
         replica: Arc<Replica>,
@@ -98,7 +105,7 @@ impl Sharing {
         (Self { common, asks, orders: Mutex::default(), shares: Shares::default() }, questions)
     }
 
-    /// Nodes share tables, too.
+    /// Attaches table, secret and configuration replication.
     pub(crate) fn with(self, shares: Shares) -> Self {
         Self { shares, ..self }
     }
@@ -108,11 +115,11 @@ impl Sharing {
         if self.asks.try_send(make(answer)).is_err() {
             return Err(Undecided::Not("this node has too much to do, or is ending".to_owned()));
         }
-        // The request may have been passed on already.
+        // The request may already have been forwarded to the leader.
         told.await.map_err(|_| Undecided::Unknown("this node is ending".to_owned()))
     }
 
-    /// Waits until the engine has made all up to this place.
+    /// Waits until the engine has applied all entries up to log index `place`.
     async fn reach(&self, place: u64, deadline: Instant) -> Result<(), String> {
         let mut made = self.common.made.subscribe();
         let reached = made.wait_for(|made| *made >= place);
@@ -125,7 +132,7 @@ impl Sharing {
     async fn decide(&self, plan: &Plan, change: Change, by: &By, deadline: Instant) -> Result<(), Failure> {
         let common = &self.common;
         if let Err(why) = change.check(plan) {
-            // Another node was told the same before.
+            // Succeed if the same change was already committed through another node.
             let holds = common.replica.look(|state, _| state.changes().holds(&change));
             return if holds { Ok(()) } else { Err(Failure::Refused(why)) };
         }
@@ -145,7 +152,8 @@ impl Sharing {
             Undecided::Not(why) => Failure::Not(why),
             Undecided::Unknown(why) => Failure::Unknown(why),
         })?;
-        // Also where it is refused: who tries again must know why.
+        // Wait even if the change was rejected, so that a retry runs against the state that caused
+        // the rejection.
         let reached = self.reach(at, deadline + REPLAY).await;
         if let Outcome::Refused(why) = outcome {
             return Err(Failure::Refused(why));
@@ -155,7 +163,7 @@ impl Sharing {
     }
 }
 
-/// Why a command does not end well.
+/// Reason why a replicated command failed.
 #[derive(Debug)]
 enum Failure {
     Refused(String),
@@ -234,7 +242,7 @@ impl Authority for Sharing {
         let (done, told) = std::sync::mpsc::sync_channel(1);
         let orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner).clone();
         if orders.is_some_and(|orders| orders.send(Order::Replay(done)).is_ok()) {
-            // The thread goes on with it, if it takes longer.
+            // On timeout, the applier continues the replay in the background.
             let _ = told.recv_timeout(REPLAY);
         }
     }

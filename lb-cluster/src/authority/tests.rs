@@ -30,11 +30,11 @@ async fn what_was_passed_on_when_the_node_ended_may_be_committed() {
     let (sharing, questions) =
         Sharing::new(Default::default(), Default::default(), Arc::default(), Default::default());
     let Questions { mut asks, .. } = questions;
-    // It has gone to the leader; then this node ends.
+    // Simulate a node that stops after forwarding the request to the leader.
     let (told, ()) = tokio::join!(propose(&sharing), async { drop(asks.recv().await) });
     let text = told.unwrap_err();
     assert!(text.starts_with("It is not known whether this was committed: "), "{text}");
-    // Nobody hears of another.
+    // With the channel closed, a further proposal is never sent.
     drop(asks);
     let text = propose(&sharing).await.unwrap_err();
     assert!(text.starts_with("Not committed: ") && text.ends_with("Nothing was changed."), "{text}");

@@ -1,22 +1,22 @@
-//! Sessions that wait until this node has made what they asked for.
+//! Tracks runtime API requests that are waiting for their change to be applied locally.
 
 use crate::state::RequestId;
 use lb_core::admin::Applied;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// What became of requests of this node that somebody waits for.
+/// Results of this node's pending requests.
 #[derive(Debug, Default)]
 pub(super) struct Waiting(Mutex<Requests>);
 
 #[derive(Debug, Default)]
 struct Requests {
-    /// How many there have been.
+    /// Last request number assigned.
     last: u64,
     results: BTreeMap<u64, Option<Applied>>,
 }
 
-/// A request that waits, until this is dropped.
+/// Registration of a pending request, removed on drop.
 pub(super) struct Place<'a> {
     waiting: &'a Waiting,
     number: u64,
@@ -27,7 +27,8 @@ impl Waiting {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Another request. It has its number and waits in one step: the floor of none that comes later is above it.
+    /// Registers a new request. Numbering and insertion are atomic, so no later request can compute
+    /// a floor above a request that is still pending.
     pub(super) fn enter(&self) -> Place<'_> {
         let mut requests = self.requests();
         requests.last += 1;
@@ -36,7 +37,7 @@ impl Waiting {
         Place { waiting: self, number }
     }
 
-    /// A request of this node has been made, or could not be.
+    /// Stores the result of applying a local request, if its session is still waiting.
     pub(super) fn tell(&self, id: RequestId, result: &Applied) {
         if let Some(waits) = self.requests().results.get_mut(&id.number) {
             *waits = Some(result.clone());
@@ -45,17 +46,18 @@ impl Waiting {
 }
 
 impl Place<'_> {
-    /// Which of this node's requests it is.
+    /// Returns the request's sequence number on this node.
     pub(super) fn number(&self) -> u64 {
         self.number
     }
 
-    /// All requests below this number are over.
+    /// Returns the lowest pending request number. All requests below it have completed.
     pub(super) fn floor(&self) -> u64 {
         self.waiting.requests().results.keys().next().copied().unwrap_or(self.number)
     }
 
-    /// What became of it, once the engine is as far. What was void before it was made leaves nothing to say.
+    /// Takes the result; call once the engine has applied the entry. A change that was superseded
+    /// before being applied yields `Ok`.
     pub(super) fn result(&self) -> Applied {
         self.waiting.requests().results.get_mut(&self.number).and_then(Option::take).unwrap_or(Ok(()))
     }

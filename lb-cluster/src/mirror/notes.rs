@@ -1,4 +1,4 @@
-//! Notes that nodes have alike without a log: each has a name, and its latest version counts (pure).
+//! Last-writer-wins map of named records, replicated outside the Raft log. No I/O.
 
 use crate::state::NodeId;
 use lb_core::tls::{FileCopy, Seeds};
@@ -6,32 +6,33 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// How many notes there may be, and how long all of them are, each, and its name, in bytes: a letter with all names and a parcel
-/// fits a frame.
+/// Limits on the number of records and (below, in bytes) on total size, record size and name
+/// length. A sync message with the full index and one batch of records must fit in a frame.
 const MOST: usize = 2000;
 const ROOM: usize = 32 << 20;
 const LONGEST: usize = 256 << 10;
 const NAME: usize = 255;
-/// Bytes of notes that one letter carries, but for the last.
+/// Batch size of a sync message in bytes. The last record may exceed it.
 const PARCEL: usize = 128 << 10;
 
-/// Which of two notes is later. Of two that were written at once, that of the higher node counts, on all nodes.
+/// Version of a record. The higher node ID breaks ties, so that all nodes pick the same winner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
     count: u64,
     node: NodeId,
 }
 
-/// The content of a note. The order is the wire's format: new variants go to the end.
+/// Content of a record. Variant order is part of the wire format: only append.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Body {
-    /// A file of TLS that a command has changed.
+    /// TLS file changed by a runtime API command.
     File(FileCopy),
-    /// The secret that keys of session tickets are made of, and its time of birth in seconds since 1970.
+    /// Secrets from which ticket keys are derived, and their creation time in seconds since the
+    /// Unix epoch.
     Seeds(Seeds, i64),
 }
 
-/// No secret is printed.
+/// Omits all secret material.
 impl fmt::Debug for Body {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -41,34 +42,34 @@ impl fmt::Debug for Body {
     }
 }
 
-/// A note with its version.
+/// Replicated record with its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Note {
     pub version: Version,
     pub body: Body,
 }
 
-/// All notes of a node.
+/// All replicated records on one node.
 #[derive(Debug, Default)]
 pub struct Notes {
     all: BTreeMap<String, (Note, usize)>,
     size: usize,
-    /// The same number on nodes that have the same notes.
+    /// Digest of all names and versions, equal on nodes that are in sync.
     digest: u64,
 }
 
-/// Messages between nodes about notes.
+/// Sync request or response between two nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Letter {
-    /// Stands for all versions that the sender has.
+    /// Digest of the sender's record names and versions.
     pub digest: u64,
-    /// The node's versions by name, where the digests differ.
+    /// The sender's record names and versions, included if the digests differ.
     pub index: Option<Vec<(String, Version)>>,
-    /// Notes that the other lacks.
+    /// Records that the receiver lacks.
     pub notes: Vec<(String, Note)>,
 }
 
-/// Stands for one note among all.
+/// Hashes a record's name and version for inclusion in the digest.
 fn stamp(name: &str, version: Version) -> u64 {
     let Version { count, node } = version;
     lb_core::compile::fingerprint(&(name, count, node))
@@ -79,11 +80,11 @@ fn length(name: &str, note: &Note) -> usize {
 }
 
 impl Notes {
-    /// Writes a note of this node's own; `now`: the time in milliseconds, by which a node that has just started, and knows no
-    /// other notes yet, writes later ones than before.
+    /// Writes a local record. `now`, in milliseconds, is the minimum version, so that a restarted
+    /// node that has not synced yet still supersedes earlier writes.
     ///
     /// # Errors
-    /// There is no room for it.
+    /// Fails if a size or count limit would be exceeded.
     pub fn write(&mut self, node: NodeId, now: u64, name: String, body: Body) -> Result<(), String> {
         let before = self.all.get(&name).map_or(0, |(note, _)| note.version.count);
         let count = now.max(before.saturating_add(1));
@@ -98,7 +99,7 @@ impl Notes {
         }
     }
 
-    /// Takes a note of another node; false: it is not later than what is there, or there is no room.
+    /// Stores a record. Returns false if it is not newer than the existing one or exceeds a limit.
     pub fn put(&mut self, name: String, note: Note) -> bool {
         let before = self.all.get(&name).map(|(known, length)| (known.version, *length));
         let length = length(&name, &note);
@@ -130,7 +131,8 @@ impl Notes {
         self.all.iter().map(|(name, (note, _))| (name.clone(), note.version)).collect()
     }
 
-    /// The reply to a node that has written `heard`, if there is anything to say.
+    /// Builds a sync message in reply to `heard`. It contains only the digest unless the digests
+    /// differ.
     pub fn letter(&self, heard: Option<&Letter>) -> Letter {
         let digest = self.digest;
         let Some(heard) = heard.filter(|heard| heard.digest != digest) else {
@@ -139,7 +141,7 @@ impl Notes {
         Letter { digest, index: Some(self.index()), notes: self.missing(heard) }
     }
 
-    /// Notes that the sender of a letter lacks, as many as one carries.
+    /// Returns one batch of the records that the sender of `heard` lacks.
     fn missing(&self, heard: &Letter) -> Vec<(String, Note)> {
         let Some(index) = &heard.index else { return Vec::new() };
         let known: BTreeMap<&str, Version> = index.iter().map(|(name, at)| (name.as_str(), *at)).collect();
@@ -167,7 +169,7 @@ mod tests {
         Body::Seeds([[0; 32]; 3], at)
     }
 
-    /// Two nodes write until both are content; how many letters that takes.
+    /// Synchronises two nodes and returns the number of additional round trips needed.
     fn talk(one: &mut Notes, other: &mut Notes) -> usize {
         let mut heard = None;
         for letters in 0..100 {
@@ -195,7 +197,7 @@ mod tests {
         assert_eq!(other.write(NodeId(2), 5, "a".into(), body(2)), Ok(()));
         assert_eq!(other.write(NodeId(2), 5, "b".into(), body(3)), Ok(()));
         assert!(talk(&mut one, &mut other) < 3);
-        // Both were written at once.
+        // Both versions of `a` have the same timestamp, so the higher node ID wins.
         assert_eq!((one.get("a"), one.get("b")), (Some(&body(2)), Some(&body(3))));
         assert_eq!(one.write(NodeId(1), 5, "a".into(), body(4)), Ok(()));
         assert!(talk(&mut other, &mut one) < 3);

@@ -1,8 +1,10 @@
-//! Stick tables that all nodes share: what each node counts travels to the others in batches, some milliseconds later. Nothing of it
-//! goes through the log, and no request waits for it.
+//! Stick table replication. Each node sends its updates to the others in batches, a few
+//! milliseconds late. Updates bypass the Raft log and never delay a request.
 //!
-//! Nodes also say how far they have heard each other, by which limits hold for all of them together (`lb_core::table::Heard`): what a node has counted and not
-//! every other has heard of, may have been counted by each of them as well. A dead node is waited for until its time is over, and by who has a majority alone.
+//! Nodes also acknowledge each other's batches, which lets limits apply cluster-wide
+//! (`lb_core::table::Heard`): a node assumes that each peer may have counted as much as its own
+//! unacknowledged updates. A dead peer stops holding back acknowledgement after a timeout, but only
+//! on nodes that have a quorum.
 
 mod outbox;
 
@@ -24,45 +26,50 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, oneshot, watch};
 
-/// How long news wait for more.
+/// Delay for batching table updates.
 const TOGETHER: Duration = Duration::from_millis(2);
-/// How often it is looked who is in the cluster, and a node hears of this one that has nothing to tell.
+/// Interval of membership polls and keepalives, and delay before retrying an unreachable peer.
 const GREETING: Duration = Duration::from_secs(1);
-/// The same, before this node is in a cluster.
+/// Interval between membership polls until this node has joined a cluster.
 const EAGER: Duration = Duration::from_millis(50);
-/// How long an answer may take.
+/// Timeout for a peer's response.
 const LIMIT: Duration = Duration::from_secs(1);
-/// Connections of a node that was silent for so long do not count any more, nor does its share of limits.
+/// Time without contact after which a peer's connection counts and its share of the limits are
+/// dropped.
 const LOST: Duration = Duration::from_secs(4);
-/// Without a majority for so long, this node is on its own: longer than a change of leaders that it happens to look at, and less than
-/// [`LOST`], by which it would take the others for dead.
+/// Time without a quorum after which this node considers itself isolated. Longer than a leader
+/// change seen by one poll, and shorter than [`LOST`], after which it would treat its peers as
+/// dead.
 const LONELY: Duration = Duration::from_millis(2500);
 
-/// What nodes say to each other of tables.
+/// Batch of stick table updates sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Parcel {
-    /// Who says it.
+    /// ID of the sender.
     pub from: NodeId,
-    /// Another in each life of that node, which begins with nothing.
+    /// Incarnation of the sender. It changes on every restart, when the sender's tables start
+    /// empty.
     pub life: u64,
-    /// It is part of all that the node has counted: the first one, the last one.
+    /// Set during a full sync: whether this is its first batch, and whether it is its last.
     pub lesson: Option<(bool, bool)>,
-    /// What it says.
+    /// Encoded table updates.
     pub messages: Vec<Vec<u8>>,
 }
 
-/// The same, and how far nodes have heard each other.
+/// Batch of stick table updates together with acknowledgements.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tally {
-    /// What the node says.
+    /// The table updates.
     pub parcel: Parcel,
-    /// With this it has told its news up to this batch; 0: it does not know.
+    /// Number of the last batch that the sender has now sent completely, or 0 if unknown.
     pub told: u64,
-    /// The node has heard the other's news, in this life of that node and up to this batch, and has told all that it had counted by then.
+    /// Acknowledgement of the receiver's incarnation and last batch. The sender has sent all
+    /// updates that it counted before receiving that batch.
     pub heard: (u64, u64),
 }
 
-/// The shared tables of this node; clones are the same.
+/// Shared handle to this node's stick table replication. It also owns the secret replication and
+/// configuration push state.
 #[derive(Clone, Default)]
 pub struct Shares(Option<Arc<Inner>>);
 
@@ -71,31 +78,33 @@ struct Inner {
     files: Files,
     life: u64,
     events: Events,
-    /// How many others the file lists that count.
+    /// Number of other non-witness nodes in the configuration.
     listed: usize,
-    /// A node has told something new, or heard it.
+    /// Signalled when a peer's batch number or acknowledgement advances.
     spoken: Notify,
     stage: Mutex<Option<Arc<Stage>>>,
-    /// The tables of a node without an engine.
+    /// Tables used by tests that run a node without an engine.
     #[cfg(test)]
     without: Mutex<Option<Arc<Tables>>>,
-    /// The other nodes, by their numbers in tables less one.
+    /// Peers, indexed by their node number in the tables minus one.
     nodes: Mutex<Vec<Option<Known>>>,
 }
 
-/// Another node, as this one hears it.
+/// Replication state of one peer, as seen by the receiving side.
 struct Known {
     node: NodeId,
     life: u64,
-    /// When it was heard last.
+    /// Time of the peer's last message.
     at: Instant,
-    /// The newest table when its present lesson began.
+    /// Generation of the local shared tables when the peer's current full sync started.
     begun: u64,
-    /// The newest table that it has told all of.
+    /// Generation of the local shared tables covered by the peer's last completed full sync, or 0
+    /// if none.
     taught: u64,
-    /// The other node's news that have come here, up to this batch.
+    /// Last batch received completely from the peer.
     told: u64,
-    /// This node's news that it has heard; none: it is of a version that does not say.
+    /// Last local batch acknowledged by the peer, or `None` if its version sends no
+    /// acknowledgements.
     heard: Option<u64>,
 }
 
@@ -104,8 +113,10 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Shares {
-    /// Those of a node in this life. The default takes part in nothing.
-    /// `others`: how many others the file lists that count.
+    /// Creates the replication state for this run of the node. `others` is the number of other
+    /// non-witness nodes in the configuration.
+    ///
+    /// In contrast, the `Default` value replicates nothing.
     pub fn new(others: usize, events: Events) -> Self {
         let (stage, nodes, spoken) = (Mutex::default(), Mutex::default(), Notify::new());
         Self(Some(Arc::new(Inner {
@@ -122,7 +133,7 @@ impl Shares {
         })))
     }
 
-    /// The tables of a node without an engine.
+    /// Creates the replication state for a test node without an engine.
     #[cfg(test)]
     pub(crate) fn of(tables: Arc<Tables>, others: usize) -> Self {
         let shares = Self::new(others, Events::default());
@@ -133,25 +144,25 @@ impl Shares {
         shares
     }
 
-    /// Certificates and secrets that all nodes have alike.
+    /// Returns the replicator of certificates and ticket secrets.
     pub(crate) fn mirror(&self) -> Option<&Mirror> {
         self.0.as_ref().map(|inner| &inner.mirror)
     }
 
-    /// The file of configuration, which all nodes may have alike.
+    /// Returns the configuration push state.
     pub fn files(&self) -> Option<&Files> {
         self.0.as_ref().map(|inner| &inner.files)
     }
 
-    /// The node takes part.
+    /// Returns whether replication is enabled, which it is except for the `Default` value.
     pub(crate) fn are_there(&self) -> bool {
         self.0.is_some()
     }
 
-    /// The engine runs.
+    /// Attaches the engine once it has started.
     pub(crate) fn begin(&self, stage: &Arc<Stage>) {
         if let Some(inner) = &self.0 {
-            // Until this node knows better, it has its own share of limits.
+            // Until the membership is known, divide the limits among the configured nodes.
             stage.plan().tables.heard.expect(inner.listed);
             *lock(&inner.stage) = Some(Arc::clone(stage));
             inner.mirror.begin(stage);
@@ -159,11 +170,11 @@ impl Shares {
         }
     }
 
-    /// Takes what another node says, and how far it and this one have heard each other. True: that node is to tell all that it has
-    /// counted.
+    /// Applies a peer's updates and acknowledgements. Returns true to request a full sync from it.
     pub(crate) fn hear(&self, tally: &Tally) -> bool {
         let wanted = self.take(&tally.parcel);
-        // The other node may mean news that it had told a process that has died since.
+        // While a full sync is needed, ignore the batch numbers: they may refer to updates sent to
+        // this node's previous incarnation.
         let Some(inner) = self.0.as_ref().filter(|_| !wanted) else { return wanted };
         let mut nodes = lock(&inner.nodes);
         if let Some(known) = nodes.iter_mut().flatten().find(|known| known.node == tally.parcel.from) {
@@ -178,7 +189,8 @@ impl Shares {
         wanted
     }
 
-    /// Takes what another node says that does not say how far it has heard this one.
+    /// Applies a peer's updates without acknowledgements. Returns true to request a full sync from
+    /// it.
     pub(crate) fn take(&self, parcel: &Parcel) -> bool {
         let Some(inner) = &self.0 else { return false };
         let Some(tables) = inner.tables() else { return false };
@@ -211,7 +223,7 @@ impl Shares {
     }
 }
 
-/// The place of a node that is new here, if tables have room for another.
+/// Returns a free slot for a new peer, or `None` if the tables' node limit is reached.
 fn room(nodes: &mut Vec<Option<Known>>) -> Option<usize> {
     if let Some(free) = nodes.iter().position(Option::is_none) {
         return Some(free);
@@ -224,7 +236,7 @@ fn room(nodes: &mut Vec<Option<Known>>) -> Option<usize> {
 }
 
 impl Inner {
-    /// The tables that run, if nodes share any.
+    /// Returns the engine's tables if any of them is shared.
     fn tables(&self) -> Option<Arc<Tables>> {
         #[cfg(test)]
         if let Some(tables) = lock(&self.without).clone() {
@@ -235,14 +247,14 @@ impl Inner {
         (tables.newest_shared() != 0).then_some(tables)
     }
 
-    /// How far each node's news have come: its life, and the last batch.
+    /// Returns each peer's incarnation and the last batch received from it.
     fn come(&self) -> BTreeMap<NodeId, (u64, u64)> {
         let nodes = lock(&self.nodes);
         nodes.iter().flatten().map(|known| (known.node, (known.life, known.told))).collect()
     }
 
-    /// The batch that all others have heard that count; one that is silent counts until its time is over, and longer where this node
-    /// is without a majority.
+    /// Returns the last batch acknowledged by all peers. A silent peer is excluded after `LOST`,
+    /// but only while this node has a quorum.
     fn settled(&self, peers: &BTreeMap<NodeId, Talk>, quorum: bool, made: u64) -> u64 {
         let nodes = lock(&self.nodes);
         let heard = |(id, talk): (&NodeId, &Talk)| {
@@ -257,7 +269,7 @@ impl Inner {
         peers.iter().filter_map(heard).min().unwrap_or(made)
     }
 
-    /// Says, once, that limits are not for all nodes any more, or that they are again.
+    /// Logs that limits have become node-local for lack of a quorum, or cluster-wide again.
     fn tell(&self, lonely: bool) {
         let (severity, text) = match lonely {
             true => (
@@ -269,7 +281,7 @@ impl Inner {
         self.events.tell(severity, text.to_owned());
     }
 
-    /// Forgets nodes that are none any more, and what is open on those that are silent.
+    /// Drops the state of removed peers and the connection counts of silent ones.
     fn tidy(&self, tables: &Tables, others: &BTreeMap<NodeId, Member>) {
         for (number, slot) in (1..).zip(lock(&self.nodes).iter_mut()) {
             let Some(known) = slot else { continue };
@@ -278,23 +290,23 @@ impl Inner {
                 *slot = None;
             } else if known.taught != 0 && since(known.at) > LOST {
                 tables.forget(number, true);
-                // It is to tell all when it is heard again.
+                // Request a full sync when the peer returns.
                 known.taught = 0;
             }
         }
     }
 }
 
-/// A node that is talked to, as it is listed; the talk ends when this is dropped.
+/// Handle to the task that sends updates to one peer. Dropping it stops the task.
 struct Talk {
     member: Member,
-    /// When it was listed.
+    /// Time at which the task was started.
     begun: Instant,
     outbox: Arc<Outbox>,
     _stays: oneshot::Sender<Infallible>,
 }
 
-/// Shares tables until it is dropped.
+/// Replicates stick tables until the future is dropped.
 pub(crate) async fn run(node: Arc<Node>, shares: Shares, view: watch::Receiver<Option<View>>) {
     let Some(inner) = &shares.0 else { return };
     let mut talks = Tasks::new();
@@ -326,7 +338,7 @@ pub(crate) async fn run(node: Arc<Node>, shares: Shares, view: watch::Receiver<O
                 let others: BTreeMap<_, _> = seats.map(|seat| (seat.node, seat.member)).collect();
                 peers.retain(|id, talk| others.get(id) == Some(&talk.member));
                 inner.tidy(&tables, &others);
-                // Who is not in the cluster (yet) knows only whom the file lists.
+                // A node that is not a member keeps using the configured node count.
                 if is_in {
                     seated = true;
                     tables.heard.expect(others.len());
@@ -349,7 +361,8 @@ pub(crate) async fn run(node: Arc<Node>, shares: Shares, view: watch::Receiver<O
                 }
             }
         }
-        // A message that came before the news are gathered is answered behind them.
+        // Read the acknowledgements before collecting updates, so that each follows all updates
+        // counted before it.
         let come = inner.come();
         let news: Vec<_> = tables.news().into_iter().map(Arc::new).collect();
         let told = tables.heard.made();
@@ -360,7 +373,7 @@ pub(crate) async fn run(node: Arc<Node>, shares: Shares, view: watch::Receiver<O
             tables.heard.settle(inner.settled(&peers, !lonely, told));
         }
         if !news.is_empty() {
-            // What happens at one moment travels together.
+            // Wait briefly so that simultaneous updates share a batch.
             sleep(TOGETHER).await;
             continue;
         }
@@ -374,7 +387,7 @@ pub(crate) async fn run(node: Arc<Node>, shares: Shares, view: watch::Receiver<O
     }
 }
 
-/// Tells one node all that this one has counted, and then what it counts.
+/// Sends a full sync to one peer, then incremental updates.
 async fn talk(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>) {
     let mut lesson = Some((true, Lesson::default()));
     loop {
@@ -391,7 +404,7 @@ async fn talk(mut line: Line, me: NodeId, inner: Arc<Inner>, outbox: Arc<Outbox>
             parcel.lesson = Some((std::mem::take(first), parcel.messages.is_empty()));
         }
         let ends = parcel.lesson.is_some_and(|(_, last)| last);
-        // Only who knows all knows where the two are.
+        // Batch numbers are meaningful only once the full sync is complete.
         let place = place.filter(|_| lesson.is_none() || ends).unwrap_or_default();
         let tally = Tally { parcel, told: place.told, heard: place.heard };
         match line.share(tally, LIMIT).await {

@@ -1,20 +1,21 @@
-//! News that wait to be told to another node.
+//! Per-peer queue of stick table updates waiting to be sent.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Bytes that one request carries, but for the last message.
+/// Payload size per request in bytes. The last message may exceed it.
 const PARCEL: usize = 48 << 10;
-/// Messages that wait for a node; of one that lags behind, all is told anew.
+/// Maximum number of queued messages. On overflow, the queue is dropped and the peer gets a full
+/// sync.
 const WAITING: usize = 512;
 
-/// How far two nodes have heard each other, by the batches of their news.
+/// Replication progress between this node and a peer, in batch numbers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Place {
-    /// This node's last batch that it has told.
+    /// Last batch that this node has sent.
     pub(super) told: u64,
-    /// The other node's last batch that this node has heard, and the life it belongs to.
+    /// The peer's incarnation and the last batch received from it.
     pub(super) heard: (u64, u64),
 }
 
@@ -27,9 +28,9 @@ pub(super) struct Outbox {
 #[derive(Default)]
 struct Inner {
     messages: VecDeque<Arc<Vec<u8>>>,
-    /// Some were dropped: all is to be told anew.
+    /// Whether messages were dropped, so that a full sync is needed.
     is_behind: bool,
-    /// Where the nodes are once all of that is told.
+    /// Progress to report once all queued messages have been sent.
     place: Place,
 }
 
@@ -38,7 +39,7 @@ impl Outbox {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Adds news, and says where the nodes are behind them.
+    /// Queues updates together with the progress to report after them.
     pub(super) fn put(&self, news: &[Arc<Vec<u8>>], place: Place) {
         let mut inner = self.lock();
         if news.is_empty() && inner.place == place {
@@ -53,7 +54,8 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// The next messages, and, where no more wait behind them, the place then.
+    /// Dequeues one request's worth of messages. Also returns the progress if that completes the
+    /// queue without loss.
     pub(super) fn take(&self) -> (Vec<Vec<u8>>, Option<Place>) {
         let mut inner = self.lock();
         let (mut taken, mut length) = (Vec::new(), 0);
@@ -67,12 +69,12 @@ impl Outbox {
         (taken, is_all.then_some(inner.place))
     }
 
-    /// Messages were dropped since the last call.
+    /// Returns whether messages were dropped since the last call.
     pub(super) fn was_behind(&self) -> bool {
         std::mem::take(&mut self.lock().is_behind)
     }
 
-    /// Drops what waits.
+    /// Discards all queued messages.
     pub(super) fn clear(&self) {
         self.lock().messages.clear();
     }
@@ -81,7 +83,7 @@ impl Outbox {
         self.lock().messages.is_empty()
     }
 
-    /// Waits until there is something new.
+    /// Waits until updates or new progress are queued.
     pub(super) async fn filled(&self) {
         self.filled.notified().await;
     }
