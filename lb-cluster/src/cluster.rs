@@ -1,4 +1,5 @@
-//! A node's part in its cluster, on a thread and a runtime of its own: it shares no lock and no queue with traffic.
+//! Runs the cluster node on a dedicated thread and runtime, so that it shares no lock or queue with
+//! the traffic threads.
 
 mod driver;
 mod expiry;
@@ -28,56 +29,58 @@ use std::time::Instant;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-/// What a node tells of itself and its cluster.
+/// Snapshot of the cluster's state as observed by this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct View {
-    /// What Raft knows.
+    /// Raft status of this node.
     pub status: Status,
-    /// The node that is known to hold the addresses.
+    /// Current VIP holder according to the replicated state.
     pub holder: Option<Tenure>,
-    /// Until when this node holds them, if it does.
+    /// Expiry of this node's VIP lease, or `None` if it is not the holder.
     pub until: Option<Instant>,
-    /// A leader is heard, or hears a majority.
+    /// Whether this node has recent contact with a leader or, as the leader, with a quorum.
     pub quorum: bool,
-    /// When a leader was last heard.
+    /// Time of the last message from a leader.
     pub leader_heard: Option<Instant>,
-    /// What the transport did.
+    /// Transport counters.
     pub counted: Counted,
 }
 
-/// What the thread is asked to do.
+/// Command sent to the cluster thread.
 #[derive(Debug)]
 pub(crate) enum Order {
-    /// Gives the addresses and the lead to another; may get them back.
+    /// Hands the VIPs and the leadership to another node. This node remains eligible.
     StepDown,
-    /// Gives them away for good, and stays a voter.
+    /// Hands over the VIPs permanently. This node remains a voter.
     Retire,
-    /// Takes a node in.
+    /// Adds a node to the cluster.
     Admit(Member, Answer),
-    /// Takes one out.
+    /// Removes a node from the cluster.
     Remove(NodeId, Answer),
-    /// Ends.
+    /// Stops the node.
     Stop,
 }
 
-/// Told when it is done, or why it is not.
+/// Channel that receives the result of a membership change.
 pub(crate) type Answer = oneshot::Sender<Result<(), String>>;
 
-/// A running node and the holder on it. Dropping it stops both.
+/// Handle to a running Raft node and its VIP state machine. Dropping it stops both.
 pub struct Cluster {
     observer: Observer,
     sharing: Arc<Sharing>,
-    /// For each group of addresses: connections to them could outlive a planned move.
+    /// Per VIP group: whether connections to its VIPs could survive a planned handover.
     spares: Vec<Arc<AtomicBool>>,
     thread: Option<JoinHandle<()>>,
 }
 
 impl Cluster {
-    /// Starts a node. It keeps silent for a while, in which there is nothing to view. `addresses`: what it may hold, and
-    /// what guards each. `notify`: who is told of moves.
+    /// Starts a node. No view is available until its start-up quarantine has ended.
+    ///
+    /// `addresses` lists the VIPs, each with the kind of guard that protects it. `notify` receives
+    /// a notification whenever this node acquires or releases them.
     ///
     /// # Errors
-    /// There can be no thread.
+    /// Fails if the cluster thread cannot be spawned.
     pub fn start(
         prepared: Prepared,
         addresses: Vec<(IpAddr, &'static str)>,
@@ -87,10 +90,11 @@ impl Cluster {
         Self::start_spread(prepared, addresses, vec![(hands, notify)])
     }
 
-    /// Starts a node whose addresses are spread ([`Prepared::spread`]), with hands for each group, in their order.
+    /// Starts a node whose VIPs are split into groups ([`Prepared::spread`]). `hands` contains one
+    /// VIP backend per group, in group order.
     ///
     /// # Errors
-    /// There can be no thread, or are no hands.
+    /// Fails if `hands` is empty or the cluster thread cannot be spawned.
     pub fn start_spread(
         mut prepared: Prepared,
         addresses: Vec<(IpAddr, &'static str)>,
@@ -139,7 +143,7 @@ impl Cluster {
         }
         let starting = async move {
             let node = Arc::new(Node::start(prepared).await?);
-            // The first and only time.
+            // Cannot fail: the cell is set only here.
             let _ = known.set(Arc::downgrade(&node));
             Ok(node)
         };
@@ -148,7 +152,8 @@ impl Cluster {
             Observer { about: Arc::new(about), view, orders, groups, events, counts, replica, health, files };
         let work = move || {
             urgency::claim();
-            // As tasks: when the future that a runtime blocks on is woken, the system is asked for events once more.
+            // Spawned as tasks because waking the `block_on` future costs an extra poll of the I/O
+            // driver.
             runtime.block_on(async {
                 let mut all: JoinSet<_> = lives.into_iter().collect();
                 all.spawn(live(starting, beginning, ordered));
@@ -159,49 +164,55 @@ impl Cluster {
         Ok(Self { observer, sharing: Arc::new(sharing), spares, thread: Some(thread) })
     }
 
-    /// What the node tells now; none while it keeps silent, and when it could not start.
+    /// Returns the current cluster view, or `None` during start-up quarantine or if the node failed
+    /// to start.
     pub fn view(&self) -> Option<View> {
         self.observer.view.borrow().clone()
     }
 
-    /// What operators see it by.
+    /// Returns the handle that provides cluster status to operators.
     pub fn observer(&self) -> &Observer {
         &self.observer
     }
 
-    /// The authority that decides on what commands change.
+    /// Returns the `Authority` that replicates runtime API changes.
     pub fn authority(&self) -> Arc<dyn Authority> {
         Arc::clone(&self.sharing) as Arc<dyn Authority>
     }
 
-    /// The policy of health checks, for the engine: which node checks a server, and what becomes of what is found.
+    /// Returns the engine's health check policy, which selects the node that checks each server and
+    /// processes the results.
     pub fn probes(&self) -> Arc<dyn ProbePolicy> {
         Arc::new(self.observer.health.clone())
     }
 
-    /// Releases the addresses, if this node holds them, and has another lead. Without another that answers, it keeps them.
+    /// Releases the VIPs, if held, and transfers leadership. Keeps both if no eligible node is
+    /// reachable.
     pub fn step_down(&self) {
         self.observer.all_orders().for_each(|orders| _ = orders.try_send(Order::StepDown));
     }
 
-    /// Releases the addresses, once what runs on them has ended or had its time, and leads no more, but goes on voting.
+    /// Releases the VIPs permanently, once their connections have ended or the drain has timed out.
+    /// The node gives up leadership but remains a voter.
     pub fn retire(&self) {
         self.observer.all_orders().for_each(|orders| _ = orders.try_send(Order::Retire));
     }
 
-    /// Connections to the virtual addresses that run here, if any do, would end with [`Self::stop`], and outlive [`Self::retire`].
+    /// Returns whether local connections to the VIPs, which [`Self::stop`] would close, could
+    /// survive [`Self::retire`].
     pub fn spares(&self) -> bool {
         self.spares.iter().any(|spares| spares.load(Ordering::Relaxed))
     }
 
-    /// Hands over, and ends.
+    /// Hands over the VIPs and stops the node.
     pub fn stop(mut self) {
         self.end();
     }
 
     fn end(&mut self) {
         if let Some(thread) = self.thread.take() {
-            // Others that observe it hold ends of the queue, too, so it must be said; the thread takes orders all the time.
+            // Observers hold senders too, so dropping ours would not close the channel. The thread
+            // polls it constantly, so this send does not block for long.
             self.observer.all_orders().for_each(|orders| _ = orders.blocking_send(Order::Stop));
             let _ = thread.join();
         }
@@ -214,14 +225,15 @@ impl Drop for Cluster {
     }
 }
 
-/// The addresses that no other part elects a holder for: the leader holds these.
+/// Returns the display name of the VIPs that belong to no additional group. The cluster leader
+/// holds these.
 fn first_group(addresses: &[(IpAddr, &'static str)], parts: &[Part]) -> String {
     let is_others = |ip: &IpAddr| parts.iter().any(|part| part.group.addresses.contains(ip));
     let own = addresses.iter().map(|(ip, _)| *ip).filter(|ip| !is_others(ip)).collect();
     raft::Group { addresses: own, preferred: Vec::new() }.name()
 }
 
-/// The thread's work: a node that starts, and the holder on it, to its end.
+/// Starts a Raft node and runs its driver until the node stops.
 pub(crate) async fn live(
     starting: impl Future<Output = Result<Arc<Node>, Error>>,
     mut beginning: Beginning,
@@ -240,7 +252,8 @@ pub(crate) async fn live(
     }
 }
 
-/// Waits for an order to stop; others mean nothing before there is a node.
+/// Waits for a stop command, discarding other commands, which have no meaning before the node has
+/// started.
 async fn stopped(ordered: &mut mpsc::Receiver<Order>) {
     while !matches!(ordered.recv().await, Some(Order::Stop) | None) {}
 }

@@ -1,4 +1,5 @@
-//! What the thread does: looks often, lets the holder decide, and carries out what it says.
+//! Event loop of the cluster thread: polls Raft, steps the VIP state machine and applies its
+//! actions.
 
 mod departure;
 mod pace;
@@ -33,46 +34,46 @@ use std::time::{Duration, Instant};
 use tokio::sync::{mpsc, watch};
 use told::Told;
 
-/// A leader whose disk takes longer than this hands over.
+/// A leader whose disk write takes longer than this hands over leadership.
 const STALLED: Duration = Duration::from_secs(1);
-/// A node that stops gives the others so long to take over from it.
+/// Maximum time a stopping node waits for a successor to take over.
 const FAREWELL: Duration = Duration::from_millis(500);
-/// How often it is looked when the certificate ends.
+/// Interval between checks of the node certificate's expiry.
 const HOUR: Duration = Duration::from_secs(3600);
-/// What goes on is told again after this.
+/// Minimum interval between warnings about a VIP address conflict.
 const REMINDER: Duration = Duration::from_secs(60);
 
-/// What a driver begins with.
+/// Settings and handles needed to construct a `Driver`.
 pub(crate) struct Beginning {
-    /// It never holds.
+    /// Whether this node is a witness, which votes but never holds the VIPs.
     pub(crate) witness: bool,
-    /// The longest election timeout.
+    /// Maximum election timeout.
     election: Duration,
-    /// How often a leader is heard.
+    /// Interval between leader heartbeats.
     heartbeat: Duration,
-    /// How long a new leader waits before it holds.
+    /// Delay before a new leader may acquire the VIPs.
     succession: Duration,
     identity: Identity,
     hands: Box<dyn Hands>,
     notify: Option<Sender>,
-    /// Names of nodes that should rather hold.
+    /// Names of the preferred VIP holders, best first.
     preferred: Vec<String>,
     shown: watch::Sender<Option<View>>,
     events: Events,
     counts: Arc<Counts>,
-    /// What sessions ask.
+    /// Queue of requests from runtime API sessions.
     questions: Option<Questions>,
     health: Health,
     shares: Shares,
     spares: Arc<AtomicBool>,
-    /// The addresses, for people.
+    /// Description of the VIPs for log messages.
     addresses: String,
-    /// The cluster's own node, where this is about a group of addresses that another log elects a holder for.
+    /// The main cluster node, if this driver serves a VIP group with its own Raft log.
     cluster: Option<Known>,
 }
 
 impl Beginning {
-    /// What the settings say, and what they do not.
+    /// Creates a driver configuration from the node's settings and its VIP backend.
     pub(crate) fn new(
         settings: &Settings,
         hands: Box<dyn Hands>,
@@ -100,27 +101,30 @@ impl Beginning {
         }
     }
 
-    /// Sessions of the runtime API have changes made by way of this node.
+    /// Makes the driver serve requests from runtime API sessions.
     pub(super) fn with(self, questions: Questions) -> Self {
         Self { questions: Some(questions), ..self }
     }
 
-    /// There are other addresses, which may be elsewhere.
+    /// Sets the VIP group's name for log messages, for clusters with several groups.
     pub(super) fn of(self, addresses: String) -> Self {
         Self { addresses, ..self }
     }
 
-    /// A holder is elected by a log of its own, and its electors are the members of the cluster.
+    /// Marks the driver as serving an additional VIP group, whose membership follows that of
+    /// `cluster`.
     pub(super) fn within(self, events: Events, cluster: Known) -> Self {
         Self { events, cluster: Some(cluster), ..self }
     }
 
-    /// Where it says that connections to the addresses could outlive this node.
+    /// Returns the flag through which the driver reports that VIP connections could survive a
+    /// handover.
     pub(super) fn spares(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.spares)
     }
 
-    /// What an earlier life may have left behind goes first.
+    /// Removes relay rules and VIPs left over from a previous run, and rebuilds the guard in the
+    /// closed state.
     pub(super) fn clean_up(&mut self) {
         self.hands.relay_no_more(&[]);
         self.hands.rebuild();
@@ -128,55 +132,57 @@ impl Beginning {
         self.hands.remove();
     }
 
-    /// Where it tells what happens.
+    /// Returns the event log.
     pub(super) fn events(&self) -> Events {
         self.events.clone()
     }
 }
 
-/// A node, and the holder on it.
+/// Connects a Raft node to the VIP state machine and the VIP backend.
 pub(super) struct Driver {
     node: Arc<Node>,
     holder: Holder,
     hands: Box<dyn Hands>,
     notify: Option<Sender>,
     preference: Preference,
-    /// It never holds: a witness, or retired.
+    /// Whether this node is barred from holding the VIPs, as a witness or after retiring.
     abstains: bool,
-    /// Since when it is to retire, once what runs on the addresses has ended.
+    /// Time at which retirement was requested. It completes once the VIP connections have drained.
     retires: Option<Instant>,
-    /// The longest election timeout.
+    /// Maximum election timeout.
     election: Duration,
-    /// How often this node is heard while it leads, and when next.
+    /// Heartbeat interval and the time of the next heartbeat while this node leads.
     heartbeat: (Duration, Instant),
-    /// A follower at rest looks at everything after the first of these, or before the second.
+    /// Time of an idle follower's next full step, and the time until which it runs one on every
+    /// tick.
     looks: (Instant, Instant),
-    /// The holder's clock begins here.
+    /// Origin of the VIP state machine's clock.
     origin: Instant,
-    /// What the hands have told of fences and claims.
+    /// Last fence and address-conflict counters reported by the VIP backend.
     felt: (u64, u64),
-    /// When it was last told that another claims an address.
+    /// Time of the last warning about an address conflict.
     claimed: Option<Instant>,
-    /// Other nodes that were heard lately, while this one leads.
+    /// Number of followers that acknowledged this leader within the election timeout.
     company: usize,
-    /// The term in which this node was asked to step down.
+    /// Term in which a step-down was requested.
     leaving: Option<u64>,
-    /// Whom it was asked to give the addresses to.
+    /// Successor selected for the pending handover.
     chosen: Option<NodeId>,
-    /// In this term they are to go to another, once all that was ordered has been done. Nobody holds them before another
-    /// leads, so it is tried until that is so: a transfer may be lost, and a successor be silent just now.
+    /// Term in which leadership must be transferred once the VIP backend has executed all commands.
+    /// The VIPs have no holder until another node leads, so the transfer is retried: the request
+    /// may be lost or the successor briefly unreachable.
     transfers: Option<u64>,
-    /// When it was tried last.
+    /// Time of the last leadership transfer attempt.
     tried: Option<Instant>,
-    /// When this node last asked to lead in place of a leader that is not heard.
+    /// Time at which this node last started a pre-vote to replace an unreachable leader.
     campaigned: Option<Instant>,
-    /// The fate of connections to addresses that are given away.
+    /// Progress of the outgoing planned handover.
     departure: Departure,
-    /// Connections sent on to nodes that held the addresses before, by the nodes' names.
+    /// Connections relayed to previous VIP holders, by node name.
     relays: BTreeMap<String, Relay>,
     stopping: Option<Instant>,
     shown: watch::Sender<Option<View>>,
-    /// What is told to the cluster, and to who shall lead.
+    /// Background tasks: replication, proposals and handover requests.
     words: Tasks,
     events: Events,
     counts: Arc<Counts>,
@@ -184,9 +190,10 @@ pub(super) struct Driver {
     identity: Identity,
     expiry: Expiry,
     spares: Arc<AtomicBool>,
-    /// The addresses, for people.
+    /// Description of the VIPs for log messages.
     addresses: String,
-    /// The cluster has a node of its own, which tells who leads.
+    /// Whether this driver serves an additional VIP group. Only the main driver logs leader
+    /// changes.
     is_part: bool,
 }
 
@@ -272,7 +279,7 @@ impl Driver {
         let mut status = self.node.status();
         loop {
             let (mut has_changed, mut is_quiet) = (false, false);
-            // In this order: what comes seldom first, so that nothing starves.
+            // Rare events come first, so that frequent ones cannot starve them.
             tokio::select! {
                 biased;
                 order = orders.recv(), if self.stopping.is_none() => match order {
@@ -318,8 +325,9 @@ impl Driver {
         }
     }
 
-    /// A node that stops waits until another leads, but not for long. Its successor needs its vote, and the word to the others that this
-    /// is the successor: the node has not done its part when it leads no more.
+    /// Returns whether a stopping node may exit. It waits a bounded time for a new leader: losing
+    /// leadership is not enough, because the successor needs this node's vote and its transfer
+    /// announcement to the other voters.
     fn may_end(&self, status: &Status) -> bool {
         let is_replaced = status.leader.is_some_and(|leader| leader != status.node);
         let is_over = status.role != Role::Leader && (self.transfers.is_none() || is_replaced);
@@ -327,7 +335,8 @@ impl Driver {
     }
 
     fn step(&mut self, status: &Status) {
-        // Before the addresses may be taken: what comes to them then is not all this node's.
+        // Set up relaying before the VIPs can be acquired: some incoming packets will belong to the
+        // previous holder.
         self.relay();
         self.follow_departure(status);
         self.spares.store(self.may_spare(), Ordering::Relaxed);
@@ -337,7 +346,8 @@ impl Driver {
         let leaves = |action: &Action| matches!(action, Action::Released(_, Reason::Leaving));
         let drains = self.may_drain() && actions.iter().any(leaves);
         if actions.iter().any(|action| matches!(action, Action::Acquired(_))) {
-            // Before the guard opens: clients that nobody lets in would ask again after a second only.
+            // Accept connections again before the guard opens; a client whose SYN is dropped
+            // retries only after a second.
             self.returned();
         }
         for action in actions {
@@ -360,14 +370,14 @@ impl Driver {
         let until = self.holder.held_until().map(|until| self.origin + until);
         let (leader_heard, counted) = (self.node.leader_heard(), self.node.counters().read());
         self.shown.send_modify(|view| {
-            // A copy of the members is made only where they are others.
+            // Clone the status, with its member list, only if it has changed.
             let known = view.take().map(|view| view.status).filter(|known| known == status);
             let status = known.unwrap_or_else(|| status.clone());
             *view = Some(View { status, holder, until, quorum, leader_heard, counted });
         });
     }
 
-    /// Gives the addresses away for good, but not before what runs on them had time to end.
+    /// Starts giving up the VIPs permanently, after allowing their connections time to finish.
     fn retire(&mut self) {
         if self.retires.is_none() {
             self.retires = Some(now());
@@ -377,14 +387,15 @@ impl Driver {
     }
 
     fn sight(&mut self, status: &Status) -> Sight {
-        // With one voter nobody is heard, and nothing keeps another from leading.
+        // A sole voter receives no acknowledgements, so it has no lease that would exclude another
+        // leader.
         let others = status.seats.iter().any(|seat| seat.voter && seat.node != status.node);
         let leads = (status.role == Role::Leader && status.settled && others).then_some(status.term);
         self.prefer(status);
         let stalled = self.node.disk_stalled() > STALLED;
         let asked = self.stopping.is_some() || self.leaving == leads && leads.is_some();
         let sense = self.feel();
-        // A transfer bypasses leases: not before the guard is closed.
+        // A leadership transfer bypasses leases, so wait until the guard is closed.
         let due = self.tried.is_none_or(|at| since(at) > self.election / 3);
         if sense.settled && due && self.transfers == leads && leads.is_some() {
             self.tried = Some(now());
@@ -412,7 +423,7 @@ impl Driver {
         }
     }
 
-    /// What the hands feel; what of it is new is counted and told.
+    /// Polls the VIP backend's status, counting new fences and logging address conflicts.
     fn feel(&mut self) -> Sense {
         let sense = self.hands.sense();
         let (fenced, claims) = std::mem::replace(&mut self.felt, (sense.fenced, sense.claims));
@@ -465,7 +476,8 @@ impl Driver {
         }
     }
 
-    /// What the cluster hears is a record of what happened, not a permission for it.
+    /// Commits `decision` in the background. The entry only records a VIP move; it does not
+    /// authorise one.
     fn tell(&mut self, decision: Decision) {
         let node = Arc::clone(&self.node);
         self.words.spawn(async move {
@@ -475,10 +487,10 @@ impl Driver {
         });
     }
 
-    /// Has the membership changed, and tells how it went.
+    /// Runs a membership change in the background and sends its result to `answer`.
     fn change(&mut self, answer: Answer, change: impl Future<Output = Result<(), Error>> + Send + 'static) {
         self.words.spawn(async move {
-            // Who asked may have gone.
+            // The requester may have disconnected.
             let _ = answer.send(change.await.map_err(|error| error.to_string()));
         });
     }

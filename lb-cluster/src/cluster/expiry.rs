@@ -1,18 +1,18 @@
-//! When the operator is told that this node's certificate ends: pure.
+//! Decides when to warn that this node's certificate is about to expire. No I/O.
 
-/// Days before the end, the last first.
+/// Warning thresholds in days before expiry, most urgent first.
 const MARKS: [i32; 4] = [0, 1, 7, 30];
 
-/// What has been told.
+/// Tracks which certificate expiry warnings have been issued.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Expiry {
-    /// The mark that was passed last; none before the first look.
+    /// Index of the threshold crossed most recently, or `None` before the first check.
     passed: Option<usize>,
 }
 
 impl Expiry {
-    /// Takes in how many days are left; the text when a mark was passed since the last look. What is so at the first look, the
-    /// start has told.
+    /// Returns a warning if `days`, the remaining validity, has crossed a threshold since the last
+    /// call. The first call never warns, because start-up has already done so.
     pub(super) fn look(&mut self, days: Option<i32>) -> Option<String> {
         let days = days?;
         let now = MARKS.iter().position(|mark| days < *mark).unwrap_or(MARKS.len());
@@ -34,7 +34,7 @@ mod tests {
         let mut expiry = Expiry::default();
         let told: Vec<_> = (-3..40).rev().filter(|days| expiry.look(Some(*days)).is_some()).collect();
         assert_eq!(told, [29, 6, 0, -1]);
-        // A new certificate begins it anew.
+        // A renewed certificate resets the thresholds.
         assert_eq!(expiry.look(Some(364)), None);
         assert!(expiry.look(Some(29)).is_some_and(|text| text.contains("in 29 days")));
     }

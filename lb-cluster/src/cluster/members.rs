@@ -1,5 +1,5 @@
-//! The members of a group of addresses are those of the cluster: the group's leader takes in the nodes that the cluster has taken in, and
-//! takes out those that the cluster has taken out.
+//! Keeps a VIP group's Raft membership equal to the cluster's. The group's leader adds and removes
+//! nodes to match.
 
 use crate::raft::{Node, Role, Seat, Status};
 use crate::runtime::{interval, since};
@@ -7,24 +7,25 @@ use crate::state::{Member, NodeId};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-/// The cluster's own node, as soon as it has started.
+/// Weak reference to the main cluster node, set once that node has started.
 pub(super) type Known = Arc<OnceLock<Weak<Node>>>;
 
-/// How often the two are compared.
+/// Interval between comparisons of the group's and the cluster's membership.
 const EVERY: Duration = Duration::from_secs(1);
-/// A node that the group has not heard for so long, and the cluster does hear, may have lost its disk.
+/// A node that is reachable in the cluster but silent in the group for this long may have lost its
+/// disk.
 const SILENT: Duration = Duration::from_secs(3);
-/// How long such a node may take to answer the cluster.
+/// Timeout for probing, through the main cluster, a node that is silent in the group.
 const LIMIT: Duration = Duration::from_secs(1);
 
-/// A change that the group is due.
+/// Membership change that the VIP group needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Change {
     Admit(Member),
     Remove(NodeId),
 }
 
-/// Compares for as long as the node runs, while it leads the group.
+/// Reconciles the group's membership with the cluster's whenever this node leads the group.
 pub(super) async fn follow(group: Arc<Node>, cluster: Known) {
     let mut tick = interval(EVERY);
     loop {
@@ -51,7 +52,7 @@ pub(super) async fn follow(group: Arc<Node>, cluster: Known) {
     }
 }
 
-/// The first difference between the two lists.
+/// Returns the next change needed to make the group's membership match the cluster's.
 fn change(group: &Status, cluster: &[Seat]) -> Option<Change> {
     let has = |seats: &[Seat], member: &Member| seats.iter().any(|seat| seat.voter && seat.member == *member);
     let new = cluster.iter().find(|seat| seat.voter && !has(&group.seats, &seat.member));
@@ -61,7 +62,8 @@ fn change(group: &Status, cluster: &[Seat]) -> Option<Change> {
     admit.or_else(|| remove().map(|seat| Change::Remove(seat.node)))
 }
 
-/// A member that the cluster hears and the group does not: the cluster has taken it in again, after it had lost its disk.
+/// Finds a member that responds in the cluster but not in the group. Such a node was re-added to
+/// the cluster after losing its disk and must be re-added to the group too.
 async fn returned(group: &Status, members: &[Seat], cluster: &Known) -> Option<Change> {
     let is_silent = |seat: &&Seat| {
         seat.node != group.node && group.acked.get(&seat.node).is_none_or(|at| since(*at) > SILENT)

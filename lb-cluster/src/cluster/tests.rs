@@ -43,7 +43,7 @@ fn start(home: &Path, listed: &[Member], me: &Member) -> Peer {
                 break Cluster::start(prepared, Vec::new(), Box::new(Grip::new(gate.clone(), None)), None)
                     .unwrap();
             }
-            // The thread of an earlier life has not let go of the file yet.
+            // The previous instance's writer thread still holds the database lock.
             Err(Error::Store(crate::store::Error::Locked { .. })) => {}
             Err(error) => panic!("{error}"),
         }
@@ -60,7 +60,7 @@ fn members(witness: usize) -> Vec<Member> {
     (0..3).map(member).collect()
 }
 
-/// Waits for one open gate, and sees at every look that there are never two.
+/// Waits until exactly one node holds the listen lease, asserting on every poll that two never do.
 fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
     let begun = Instant::now();
     loop {
@@ -68,7 +68,7 @@ fn holder(peers: &[Peer], among: impl Fn(usize) -> bool) -> usize {
         match open[..] {
             [one] if among(one) => return one,
             [] | [_] => {}
-            // The first may have been let go before the second was looked at: it counts if it is open still.
+            // The scan is not atomic, so fail only if all the leases are still granted.
             _ => assert!(!open.iter().all(|index| peers[*index].gate.is_granted()), "{open:?} hold at once"),
         }
         assert!(begun.elapsed() < SOON, "{open:?}");
@@ -84,7 +84,7 @@ fn the_leader_holds_and_another_takes_over_when_it_steps_down_and_when_it_stops(
     let first = holder(&peers, |_| true);
     peers[first].cluster.as_ref().unwrap().step_down();
     let second = holder(&peers, |index| index != first);
-    // All hear who holds.
+    // Every node learns the new VIP holder.
     let node = peers[second].cluster.as_ref().unwrap().view().unwrap().status.node;
     let begun = Instant::now();
     let knows = |peer: &Peer| {
@@ -101,7 +101,8 @@ fn the_leader_holds_and_another_takes_over_when_it_steps_down_and_when_it_stops(
     holder(&peers, |index| index != second);
 }
 
-/// On a busy machine the addresses may move on by themselves.
+/// Returns whether node `since` has lost the VIPs, which can happen spontaneously on a loaded
+/// machine.
 fn holder_changed(peers: &[Peer], since: usize) -> bool {
     !peers[since].gate.is_granted()
 }
@@ -115,7 +116,7 @@ fn a_witness_never_holds() {
     peers[first].cluster.take().unwrap().stop();
     let second = holder(&peers, |index| index != first);
     assert_ne!(second, 0);
-    // The witness alone is no majority.
+    // The witness alone is not a quorum.
     peers[second].cluster.take().unwrap().stop();
     sleep(Duration::from_millis(1500));
     assert!(peers.iter().all(|peer| !peer.gate.is_granted()));

@@ -1,5 +1,7 @@
-//! A planned move that ends no connection. The holder asks its successor to relay, lets go of the addresses, and serves on what began
-//! at them; the successor sends the packets of these connections on (`vip::kernel::relay`).
+//! Outgoing side of a planned handover that preserves connections.
+//!
+//! The holder requests relaying from its successor, releases the VIPs and keeps serving its
+//! established connections. The successor forwards their packets (`vip::kernel::relay`).
 
 use super::Driver;
 use crate::raft::{Line, Status, Word};
@@ -12,62 +14,64 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 
-/// How long a successor may take to say that it relays.
+/// Timeout for the successor to confirm that it will relay.
 const ASKED: Duration = Duration::from_millis(400);
-/// How often connections are given more time, and how much.
+/// Interval between drain extensions, and (below) the length of each extension.
 const EVERY: Duration = Duration::from_millis(300);
 const TIME: Duration = Duration::from_secs(1);
-/// Clients have heard of the move so long after it: until then those that come here are let in.
+/// Time after a handover during which new connections are still accepted, while clients learn the
+/// new holder.
 const HEARD: Duration = Duration::from_millis(400);
-/// Connections that were being made when nobody was let in any more stand by then.
+/// Time allowed for TCP handshakes in progress to complete once new connections are refused.
 const HANDSHAKE: Duration = Duration::from_millis(30);
-/// How long another may take to hold the addresses.
+/// Maximum time to wait for another node to acquire the VIPs.
 const SUCCESSION: Duration = Duration::from_secs(10);
-/// How often the successor hears that connections still run, and how long one word may take.
+/// Interval between keepalives to the successor while draining, and (below) the timeout per
+/// message.
 const REMINDER: Duration = Duration::from_millis(300);
 const LIMIT: Duration = Duration::from_secs(1);
-/// Connections in one word.
+/// Maximum number of connections listed in one message.
 const TOGETHER: usize = 1000;
 
-/// How far a move has come.
+/// State of an outgoing planned handover.
 #[derive(Debug, Default)]
 pub(super) enum Departure {
-    /// There is none.
+    /// No handover is in progress.
     #[default]
     None,
-    /// The successor is asked whether it relays.
+    /// Waiting for the successor to confirm that it will relay.
     Asks(NodeId, Instant, oneshot::Receiver<bool>),
-    /// The successor has answered, or there is none: the node to which packets will come, if they will.
+    /// Negotiation is complete. Contains the node that will relay, if any.
     Answered(Option<NodeId>),
-    /// The addresses have been let go of, and connections run on.
+    /// The VIPs have been released and existing connections are draining.
     Drains(Drain),
 }
 
-/// Connections that run on at addresses that are another's.
+/// State of the connections that remain on this node after it has released the VIPs.
 #[derive(Debug)]
 pub(super) struct Drain {
     to: NodeId,
     term: u64,
     begun: Instant,
     prolonged: Instant,
-    /// When another was seen to hold the addresses.
+    /// Time at which another node was observed to hold the VIPs.
     moved: Option<Instant>,
-    /// When nobody new was let in any more.
+    /// Time at which this node stopped accepting new connections.
     refused: Option<Instant>,
     talk: Option<Arc<Talk>>,
 }
 
-/// Messages between the node and the task that talks to its successor.
+/// Flags shared between the driver and the task that communicates with the successor.
 #[derive(Debug, Default)]
 struct Talk {
-    /// No connection runs any more.
+    /// Set by the driver when the drain has ended.
     over: AtomicBool,
-    /// The successor relays no more, or is not heard.
+    /// Set when the successor has stopped relaying or is unreachable.
     lost: AtomicBool,
 }
 
 impl Driver {
-    /// True when nothing is to be waited for before the addresses are given away.
+    /// Advances relay negotiation with the successor and returns whether the VIPs can be released.
     pub(super) fn is_ready_to_leave(&mut self, status: &Status) -> bool {
         if self.holder.held_until().is_none() || self.stopping.is_some() {
             return true;
@@ -86,7 +90,7 @@ impl Driver {
                 let (answer, answered) = oneshot::channel();
                 self.words.spawn(async move {
                     let relays = line.depart(Word::Leaves(places), ASKED).await;
-                    // The asker may have stopped.
+                    // The driver may have dropped the receiver.
                     let _ = answer.send(relays.unwrap_or(false));
                 });
                 self.departure = Departure::Asks(to, now(), answered);
@@ -99,7 +103,8 @@ impl Driver {
                     Err(_) => false,
                 };
                 let to = *to;
-                // Whoever relays is to lead, not another that was heard last.
+                // Leadership must go to the node that relays, not to the one that acknowledged most
+                // recently.
                 self.chosen = answer.then_some(to).or(self.chosen);
                 self.departure = Departure::Answered(answer.then_some(to));
                 true
@@ -113,12 +118,12 @@ impl Driver {
         Some(self.node.line(to, seat.member.clone()))
     }
 
-    /// The successor has said that it relays.
+    /// Returns whether the successor has agreed to relay.
     pub(super) fn may_drain(&self) -> bool {
         matches!(self.departure, Departure::Answered(Some(_)))
     }
 
-    /// Lets go of the addresses, but for the connections to them.
+    /// Releases the VIPs while keeping their established connections alive.
     pub(super) fn drain(&mut self, status: &Status) {
         let Departure::Answered(Some(to)) = self.departure else { return };
         let begun = now();
@@ -134,7 +139,7 @@ impl Driver {
         });
     }
 
-    /// The addresses are this node's again, with all connections to them.
+    /// Cancels any drain because this node has reacquired the VIPs.
     pub(super) fn returned(&mut self) {
         if let Departure::Drains(Drain { talk: Some(talk), .. }) = &self.departure {
             talk.over.store(true, Ordering::Release);
@@ -143,7 +148,8 @@ impl Driver {
         self.departure = Departure::None;
     }
 
-    /// The work that is due while connections run on.
+    /// Advances the drain: extends it, stops accepting, reports connections to the successor, and
+    /// ends it.
     pub(super) fn follow_departure(&mut self, status: &Status) {
         let is_held = self.holder.held_until().is_some();
         let leaves = self.leaving == Some(status.term) || self.abstains || self.retires.is_some();
@@ -183,7 +189,7 @@ impl Driver {
         }
     }
 
-    /// Says which connections run on, and goes on saying that some do.
+    /// Sends the list of draining connections to the successor and starts the keepalives.
     fn name_connections(&mut self, status: &Status) {
         let relayed = self.relayed();
         let Departure::Drains(drain) = &mut self.departure else { return };
@@ -214,7 +220,7 @@ impl Driver {
         });
     }
 
-    /// Ends what still runs on addresses that are another's.
+    /// Ends the drain and cuts off any remaining connections, logging `why`.
     fn end_departure(&mut self, why: &str) {
         if let Departure::Drains(drain) = std::mem::take(&mut self.departure) {
             let left = self.hands.running();
@@ -231,18 +237,19 @@ impl Driver {
         }
     }
 
-    /// Connections run on here at addresses that this node has let go of.
+    /// Returns whether connections to released VIPs are still draining.
     pub(super) fn drains(&self) -> bool {
         matches!(self.departure, Departure::Drains(_))
     }
 
-    /// Connections that run here at the addresses, if any do, could outlive a planned move.
+    /// Returns whether local VIP connections could survive a planned handover.
     pub(super) fn may_spare(&self) -> bool {
         (self.holder.held_until().is_some() || self.drains()) && self.hands.spares()
     }
 }
 
-/// Names connections, and says that some run until none does. False: the other does not relay any more.
+/// Sends `connections` to the successor, then keepalives until the drain ends. Returns false if the
+/// successor stops relaying.
 async fn tell(mut line: Line, connections: &[Connection], talk: &Talk) -> bool {
     for some in connections.chunks(TOGETHER) {
         if !line.depart(Word::Runs(some.to_vec()), LIMIT).await.unwrap_or(false) {
@@ -259,7 +266,7 @@ async fn tell(mut line: Line, connections: &[Connection], talk: &Talk) -> bool {
         }
         sleep(REMINDER).await;
     }
-    // Without it the other finds out by itself.
+    // Best effort: without this message, the successor's relay times out.
     let _ = line.depart(Word::Over, LIMIT).await;
     true
 }

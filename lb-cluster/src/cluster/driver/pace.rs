@@ -1,27 +1,34 @@
-//! How often a node looks. One at rest wakes for heartbeats alone: a leader to send them, a follower because they come.
+//! Tick scheduling for the driver. An idle node wakes only to send or receive heartbeats.
 
 use super::{Departure, Driver};
 use crate::raft::{Role, Status};
 use crate::runtime::{Interval, now};
 use std::time::{Duration, Instant};
 
-/// How often the holder looks, if nothing wakes it before.
+/// Tick interval while a VIP transition may be in progress.
 pub(super) const TICK: Duration = Duration::from_millis(4);
-/// How often a node looks that neither leads nor holds, while connections run on after a move or no leader is heard.
+/// Tick interval of a node that neither leads nor holds the VIPs, while it drains, relays or has no
+/// leader.
 const CALM: Duration = Duration::from_millis(40);
-/// How often a holder looks that has nothing to do but to hold: answers to its heartbeats, which prolong its lease, wake it as well.
+/// Maximum tick interval of a stable VIP holder. Heartbeat responses, which renew its lease, also
+/// wake it.
 const STEADY: Duration = Duration::from_millis(50);
-/// A follower at rest looks when it is awake so long after it heard its leader, which is with the next heartbeat.
+/// Delay from a heartbeat to an idle follower's coarse tick, chosen so that the next heartbeat
+/// triggers the tick.
 const REST: Duration = Duration::from_millis(75);
-/// How often a follower at rest looks at everything, and for how long it always does after its leader has asked how it is.
+/// Interval between full steps of an idle follower, and (below) how long it steps on every tick
+/// after a health query from the leader.
 const ALL: Duration = Duration::from_millis(500);
 const ATTENTIVE: Duration = Duration::from_millis(150);
-/// No look is set for sooner than this after the one before.
+/// Minimum delay before an idle follower's next tick.
 const SOON: Duration = Duration::from_millis(10);
 
 impl Driver {
-    /// Has Raft's clock, which wakes the thread a hundred times a second, go on only where it is needed. A leader needs it for heartbeats
-    /// alone, which are sent here; a follower, once it has missed its leader for a while. Until then this says when that was heard.
+    /// Pauses Raft's 100 Hz timer when it is not needed. A leader needs it only for heartbeats,
+    /// which this function sends instead; a follower needs it only after missing its leader for
+    /// half an election timeout.
+    ///
+    /// Returns the time of the last leader contact if this node is a follower with recent contact.
     pub(super) fn wind(&mut self, status: &Status) -> Option<Instant> {
         let now = now();
         let heard = self.node.leader_heard().filter(|heard| now < *heard + self.election / 2);
@@ -35,13 +42,14 @@ impl Driver {
         heard
     }
 
-    /// The leader asks whether this node could serve: what there is to know of that is looked at now, and taken in soon.
+    /// Handles the leader's health query: refreshes the backend's status and runs full steps
+    /// briefly to pick up the result.
     pub(super) fn attend(&mut self) {
         self.hands.look();
         self.looks.1 = now() + ATTENTIVE;
     }
 
-    /// True while a follower at rest has only its leader to hear, which it has.
+    /// Returns whether an idle follower with recent leader contact can skip the full step.
     pub(super) fn dozes(&mut self, status: &Status, heard: Option<Instant>) -> bool {
         let now = now();
         let dozes = heard.is_some() && self.is_calm(status) && self.has_moved();
@@ -53,7 +61,7 @@ impl Driver {
         true
     }
 
-    /// Sets when the node looks next, if nothing wakes it before.
+    /// Schedules the next tick according to the node's role and activity.
     pub(super) fn set(&self, tick: &mut Interval, status: &Status, heard: Option<Instant>, waits: bool) {
         let now = now();
         match heard.filter(|_| self.is_calm(status) && self.has_moved()) {
@@ -64,19 +72,20 @@ impl Driver {
         }
     }
 
-    /// Nothing is to be prolonged or given away: what changes that wakes the loop.
+    /// Returns whether this node has no lease to renew and no VIPs to release. Any change to that
+    /// wakes the loop.
     fn is_calm(&self, status: &Status) -> bool {
         let rests = self.stopping.is_none() && (self.retires.is_none() || self.abstains);
         rests && status.role != Role::Leader && self.holder.held_until().is_none()
     }
 
-    /// The node holds the addresses, and nobody has asked for a change of that.
+    /// Returns whether this node holds the VIPs with no handover pending.
     fn is_steady(&self, status: &Status) -> bool {
         let is_asked = self.stopping.is_some() || self.retires.is_some() || self.leaving == Some(status.term);
         status.role == Role::Leader && self.holder.held_until().is_some() && !is_asked && self.has_moved()
     }
 
-    /// Nothing is left of a planned move that this node has a part in.
+    /// Returns whether this node takes no part in a handover, either draining or relaying.
     fn has_moved(&self) -> bool {
         matches!(self.departure, Departure::None) && self.relays.is_empty()
     }

@@ -1,5 +1,5 @@
-//! The other side of a planned move: this node holds the addresses, or has held them, and connections run on at nodes that held them
-//! before.
+//! Incoming side of a planned handover: relays packets to previous VIP holders that still serve
+//! established connections.
 
 use super::Driver;
 use crate::raft::Word;
@@ -9,34 +9,36 @@ use lb_core::process::Severity;
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-/// A node that is silent for so long has nothing running on any more.
+/// Time without a keepalive after which relaying to a previous holder stops.
 const SILENT: Duration = Duration::from_secs(3);
-/// The addresses have come here so long after the first word, or do not come.
+/// Timeout for a requested handover to take place and the previous holder to list its connections.
 const COMING: Duration = Duration::from_secs(5);
 
-/// Packets that are sent on to one node.
+/// State of packet relaying to one previous VIP holder.
 #[derive(Debug)]
 pub(super) struct Relay {
     places: Vec<Place>,
     heard: Instant,
-    /// All connections have been named.
+    /// Whether the previous holder has finished listing its connections.
     named: bool,
-    /// Each once, though a node that held the addresses twice names some again.
+    /// Relayed connections. A set, because a node that held the VIPs twice lists some of them
+    /// again.
     connections: HashSet<Connection>,
 }
 
 impl Driver {
-    /// The last holder has yet to name its connections. Until then the addresses stay: packets could go round in a circle.
+    /// Returns whether a previous holder has yet to list its connections. Until it has, the VIPs
+    /// must not move again, or packets could loop.
     pub(super) fn is_settling(&self) -> bool {
         self.relays.values().any(|relay| !relay.named)
     }
 
-    /// The connections whose packets are sent on.
+    /// Returns all connections whose packets are relayed.
     pub(super) fn relayed(&self) -> Vec<Connection> {
         self.relays.values().flat_map(|relay| relay.connections.iter().copied()).collect()
     }
 
-    /// Does what former holders have said, and what is due.
+    /// Processes messages from previous VIP holders and expires inactive relays.
     pub(super) fn relay(&mut self) {
         for (from, word) in self.node.relaying().take() {
             self.heed(from, word);
@@ -53,7 +55,7 @@ impl Driver {
     fn heed(&mut self, from: String, word: Word) {
         match word {
             Word::Leaves(places) => {
-                // Connections that the node named in an earlier tenure go on, wherever it names them again.
+                // Keep the connections from this node's earlier lease term; they may still be open.
                 let connections =
                     self.relays.remove(&from).map(|relay| relay.connections).unwrap_or_default();
                 self.hands.relay(&places);

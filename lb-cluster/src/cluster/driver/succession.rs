@@ -1,4 +1,4 @@
-//! Who is to hold next, and that it does.
+//! Selects the next VIP holder and triggers its election or a leadership transfer.
 
 use super::Driver;
 use crate::raft::{Role, Seat, Status};
@@ -9,18 +9,21 @@ use lb_core::process::Severity;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Between the ends of two voters' promises to a leader that is heard no more.
+/// Allowance for the skew between the times at which the voters' leader leases expire.
 const MARGIN: Duration = Duration::from_millis(10);
-/// Between two nodes that ask to lead: more than from one heartbeat to the next, which may have been another node's.
+/// Delay between the campaigns of successive nodes. Exceeds the heartbeat interval, because the
+/// last heartbeat may have reached only some of them.
 const TURN: Duration = Duration::from_millis(75);
-/// Between two questions of one node.
+/// Minimum interval between two campaigns by the same node.
 const AGAIN: Duration = Duration::from_millis(25);
-/// Raft's own timers, which go by chance, take over after so many longest election timeouts of silence.
+/// Number of maximum election timeouts without a leader after which only Raft's randomised timers
+/// start elections.
 const TURNS: u32 = 3;
 
 impl Driver {
-    /// Asks to lead as soon as no voter is bound to a leader that is heard no more: one node at a time, so that votes are not
-    /// split. True while that may be due.
+    /// Starts an election as soon as the lost leader's lease has expired on all voters. Nodes
+    /// campaign one after another to avoid split votes. Returns true while a campaign may become
+    /// due.
     pub(super) fn succeed(&mut self, status: &Status) -> bool {
         let silence = self.node.leader_heard().map(since);
         let Some(silence) =
@@ -40,7 +43,7 @@ impl Driver {
         true
     }
 
-    /// Gives the addresses away where another should rather have them.
+    /// Starts a handover if a more preferred node has been healthy for long enough.
     pub(super) fn prefer(&mut self, status: &Status) {
         let now = since(self.origin);
         self.preference.remember(now, self.node.yields());
@@ -64,7 +67,7 @@ impl Driver {
         }
     }
 
-    /// An order to step down counts only where another can lead.
+    /// Requests a step-down, unless this node is the leader and no successor is reachable.
     pub(super) fn step_down(&mut self) {
         let status = self.node.status();
         if status.role == Role::Leader && self.successor(&status).is_none() {
@@ -86,13 +89,13 @@ impl Driver {
         });
     }
 
-    /// Others that may hold, and were heard lately.
+    /// Returns the other non-witness voters that acknowledged this leader recently.
     pub(super) fn able<'a>(&self, status: &'a Status) -> impl Iterator<Item = &'a Seat> {
         successors(status, self.election).map(|(seat, _)| seat)
     }
 
-    /// Who shall lead next: who was chosen; else of those that may hold one that is fit, the one that is preferred, or the one
-    /// that answered last.
+    /// Selects the next leader. Ranks candidates by: already chosen, healthy, preferred, most
+    /// recent acknowledgement.
     pub(super) fn successor(&self, status: &Status) -> Option<NodeId> {
         let best = successors(status, self.election).max_by_key(|(seat, at)| {
             let rank = self.preference.rank(&seat.member.name);
@@ -103,8 +106,8 @@ impl Driver {
     }
 }
 
-/// How many voters ask to lead before this node does: those that are preferred, and witnesses last, since they hold nothing. None: this
-/// node is no voter.
+/// Returns this node's position in the campaign order, or `None` if it is not a voter. Preferred
+/// nodes come first; witnesses come last because they cannot hold VIPs.
 fn turn(status: &Status, preference: &Preference) -> Option<u32> {
     let mut voters: Vec<_> =
         status.seats.iter().filter(|seat| seat.voter && Some(seat.node) != status.leader).collect();
@@ -113,7 +116,8 @@ fn turn(status: &Status, preference: &Preference) -> Option<u32> {
     u32::try_from(before).ok()
 }
 
-/// Others that may hold and answered lately, and what they answered last had been sent.
+/// Returns the other non-witness voters that responded recently, each with the send time of the
+/// last request it acknowledged.
 fn successors(status: &Status, election: Duration) -> impl Iterator<Item = (&Seat, Instant)> {
     let able =
         status.seats.iter().filter(|seat| seat.voter && !seat.member.witness && seat.node != status.node);

@@ -1,4 +1,4 @@
-//! What the operator is told of who leads.
+//! Logs leader changes and loss of quorum.
 
 use super::Driver;
 use crate::raft::{Role, Status};
@@ -7,22 +7,23 @@ use crate::state::NodeId;
 use lb_core::process::Severity;
 use std::time::Instant;
 
-/// What the operator knows.
+/// Leader and quorum state most recently logged.
 pub(super) struct Told {
     pub(super) leader: Option<(NodeId, u64)>,
     pub(super) quorum: bool,
-    /// Since when there is none.
+    /// Time at which quorum was lost.
     pub(super) lost: Option<Instant>,
 }
 
 impl Driver {
-    /// A majority hears the same leader, as far as this node can tell.
+    /// Returns whether a quorum (on the leader) or the leader (on other nodes) responded within the
+    /// election timeout.
     pub(super) fn has_quorum(&self, status: &Status) -> bool {
         let heard = if status.role == Role::Leader { status.quorum_acked } else { self.node.leader_heard() };
         heard.is_some_and(|heard| since(heard) < self.election)
     }
 
-    /// Tells who leads, and whether anybody does.
+    /// Logs a new leader, a restored quorum or a prolonged loss of quorum.
     pub(super) fn report(&mut self, status: &Status, quorum: bool) {
         if self.is_part {
             return;
