@@ -1,89 +1,89 @@
-//! What a node counts of itself and its cluster, from its start on.
+//! Cluster metrics of one node, cumulative since its start.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Upper bounds of the buckets, in seconds.
+/// Upper bounds of the histogram buckets, in seconds.
 pub const BOUNDS: [f64; 12] = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0];
 
-/// Counters of one node.
+/// Cluster metrics of one node.
 #[derive(Debug, Default)]
 pub struct Counts {
-    /// Another leader than before was heard.
+    /// Leader changes observed by this node.
     pub leader_changes: Count,
-    /// The addresses were taken.
+    /// Number of times this node acquired the VIPs.
     pub acquired: Count,
-    /// The addresses were let go of.
+    /// Number of times this node released the VIPs.
     pub released: Count,
-    /// A lease was prolonged too late, and the guard closed again.
+    /// Number of times a lease renewal came too late and the guard was closed again.
     pub fenced: Count,
-    /// What was left of the lease when it was prolonged.
+    /// Time remaining on the VIP lease at each renewal.
     pub margin: Histogram,
-    /// Less than half of it was left.
+    /// Lease renewals with less than half of the lease remaining.
     pub narrow: Count,
-    /// How long answers of other nodes took.
+    /// Response times of Raft requests to other nodes.
     pub answers: Histogram,
-    /// Requests to other nodes that had no answer.
+    /// Raft requests to other nodes that received no response.
     pub unanswered: Count,
-    /// Changes that this node was asked to have made.
+    /// Outcomes of runtime API changes proposed on this node.
     pub proposals: Proposals,
-    /// Changes of the cluster that this node could not make.
+    /// Committed changes that this node could not apply.
     pub unmade: Count,
-    /// What shared health did.
+    /// Metrics of shared health checks.
     pub health: HealthCounts,
 }
 
-/// What became of changes, and how long it took.
+/// Outcomes and latency of proposed runtime API changes.
 #[derive(Debug, Default)]
 pub struct Proposals {
-    /// Committed, and made here.
+    /// Changes committed and applied locally.
     pub made: Count,
-    /// Refused: by this node, or by the order in which they came.
+    /// Changes rejected, either locally or by the state machine because of an earlier change.
     pub refused: Count,
-    /// Not committed, and known so.
+    /// Changes that were definitely not committed.
     pub uncommitted: Count,
-    /// Nobody knows.
+    /// Changes whose outcome is unknown.
     pub unknown: Count,
-    /// How long each took.
+    /// Latency of each proposal.
     pub took: Histogram,
 }
 
-/// What shared health did on one node.
+/// Metrics of shared health checks on one node.
 #[derive(Debug, Default)]
 pub struct HealthCounts {
-    /// Checks that this node made.
+    /// Health checks run by this node.
     pub made: Count,
-    /// Checks that were due, and left to another node.
+    /// Health checks skipped because another node runs them.
     pub saved: Count,
-    /// Servers that failed here, and of which the cluster then said something.
+    /// Locally failing servers on which the cluster then committed a verdict.
     pub confirmations: Count,
-    /// Servers that nodes began to see differently.
+    /// Number of times the nodes began to disagree about a server's health.
     pub disputes: Count,
-    /// How long servers had been failing here when they were agreed to be down.
+    /// Time from a server's first local failure to the cluster's down verdict.
     pub latency: Histogram,
-    /// How long it took to have findings committed.
+    /// Commit latency of health verdicts.
     pub commits: Histogram,
-    /// Findings that were not.
+    /// Proposals of health verdicts that failed to commit.
     pub uncommitted: Count,
 }
 
-/// A number that rises.
+/// Monotonic counter.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
 impl Count {
-    /// Counts an event.
+    /// Increments the counter.
     pub fn inc(&self) {
         self.0.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// How often what took how long.
+/// Histogram of durations with fixed buckets.
 #[derive(Debug, Default)]
 pub struct Histogram {
     buckets: [Count; BOUNDS.len() + 1],
@@ -91,7 +91,7 @@ pub struct Histogram {
 }
 
 impl Histogram {
-    /// Counts an event that took so long.
+    /// Records one duration.
     pub fn observe(&self, time: Duration) {
         let seconds = time.as_secs_f64();
         if let Some(bucket) = self.buckets.get(BOUNDS.partition_point(|bound| *bound < seconds)) {
@@ -100,7 +100,7 @@ impl Histogram {
         self.micros.fetch_add(u64::try_from(time.as_micros()).unwrap_or(u64::MAX), Ordering::Relaxed);
     }
 
-    /// How many fell into each bucket, and above the last; and the sum of all.
+    /// Returns the count per bucket, followed by the overflow count, and the sum of all durations.
     pub fn read(&self) -> (Vec<u64>, Duration) {
         let sum = Duration::from_micros(self.micros.load(Ordering::Relaxed));
         (self.buckets.iter().map(Count::get).collect(), sum)

@@ -1,4 +1,4 @@
-//! What happened in the cluster, as this node saw it: told to the operator, and kept for who asks later.
+//! Cluster events observed by this node: logged and retained in a bounded history.
 
 use crate::runtime::time_of_day;
 use lb_core::process::{self, Severity};
@@ -6,35 +6,36 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-/// How many are kept.
+/// Maximum number of events in the history.
 const KEPT: usize = 256;
 
-/// Something that happened.
+/// Entry in the cluster event history.
 #[derive(Clone, Debug)]
 pub struct Event {
-    /// When, by the wall clock.
+    /// Wall-clock time of the event.
     pub at: SystemTime,
-    /// How bad it is.
+    /// Log severity.
     pub severity: Severity,
-    /// What.
+    /// Message for the operator.
     pub text: String,
 }
 
-/// The latest events; clones are the same.
+/// Shared handle to the history of recent cluster events.
 #[derive(Clone, Debug, Default)]
 pub struct Events {
     kept: Arc<Mutex<VecDeque<Event>>>,
-    /// Nobody is told.
+    /// Whether events are only logged at debug level and not recorded.
     quiet: bool,
 }
 
 impl Events {
-    /// Events that nobody is told of: another part of the node tells the same.
+    /// Creates a sink that only logs at debug level, for components whose events would duplicate
+    /// the main node's.
     pub(crate) fn quiet() -> Self {
         Self { quiet: true, ..Self::default() }
     }
 
-    /// Tells the operator, and keeps it.
+    /// Logs an event and appends it to the history.
     pub fn tell(&self, severity: Severity, text: String) {
         if self.quiet {
             return tracing::debug!("cluster: {text}");
@@ -53,7 +54,7 @@ impl Events {
         kept.push_back(Event { at: time_of_day(), severity, text });
     }
 
-    /// The events that are kept, oldest first.
+    /// Returns the retained events, oldest first.
     pub fn list(&self) -> Vec<Event> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
     }

@@ -1,26 +1,27 @@
-//! Where several lb become one: nodes that elect a leader by Raft, hold a virtual address, and agree on the health of
-//! servers and on what operators change at run time.
+//! Clustering for lb: nodes elect a leader with Raft, fail over virtual IP addresses (VIPs), and
+//! replicate server health and runtime API changes.
 //!
-//! The engine ([`lb_core`]) knows nothing of a cluster; the binary hands it [`Hooks`](lb_core::engine::Hooks), and a
-//! cluster joins by filling them in: every command of the runtime API that changes something becomes a [`Change`], a
-//! value by names that can be serialised, and nothing changes but by an [`Authority`] applying one. [`Local`] applies
-//! at once, for a node that is alone.
+//! The engine ([`lb_core`]) has no cluster code. The binary passes it
+//! [`Hooks`](lb_core::engine::Hooks), which this crate implements. Every mutating runtime API
+//! command becomes a [`Change`], a serialisable value that refers to objects by name, and takes
+//! effect only when an [`Authority`] applies it. [`Local`] is the authority of a standalone node
+//! and applies changes immediately.
 //!
-//! The rooms:
-//! - [`Cluster`]: the handle, and the thread behind it.
-//! - [`state`]: what all nodes know alike. Pure.
-//! - [`store`]: what one node must never forget, on its disk. Bytes: it knows nothing of Raft.
-//! - [`transport`]: how nodes talk, and prove who they are. Bytes, too.
-//! - [`raft`]: the only one that names the Raft library: a node among others, from its start to its stop.
-//! - [`authority`]: how commands change all nodes.
-//! - [`notify`]: what is run when the addresses move.
-//! - [`seen`]: what operators see of it: commands, metrics, a section of the statistics page.
-//! - [`health`]: who checks which server, and what all make of it. Pure but for what asks and what talks.
-//! - [`shares`]: what nodes count in stick tables that they share.
-//! - [`files`]: one file of configuration for all nodes.
-//! - `mirror`: certificates that commands change, alike on all nodes without a log.
-//! - `runtime`: the clock, timers and tasks; a simulation (`sim`, of tests alone) has its own.
-//! - [`vip`]: who answers for the virtual addresses, as a step function, and what carries its steps out.
+//! Code map:
+//! - [`Cluster`]: handle to the cluster thread.
+//! - [`state`]: the replicated state machine. No I/O.
+//! - [`store`]: durable storage of one node. Stores opaque bytes and is independent of Raft.
+//! - [`transport`]: authenticated connections between nodes. Also carries opaque bytes.
+//! - [`raft`]: the lifecycle of a Raft node. The only module that uses the Raft library.
+//! - [`authority`]: replication of runtime API commands.
+//! - [`notify`]: the command that runs when the VIPs move.
+//! - [`seen`]: status for operators: commands, metrics and a section of the statistics page.
+//! - [`health`]: shared health checks. No I/O except in the engine and network adapters.
+//! - [`shares`]: stick table replication.
+//! - [`files`]: distribution of one configuration file to all nodes.
+//! - `mirror`: replication of certificates changed at run time, outside the Raft log.
+//! - `runtime`: clock, timers and tasks. The test-only simulation (`sim`) substitutes its own.
+//! - [`vip`]: the VIP state machine and the backends that execute its actions.
 
 pub mod authority;
 mod cluster;

@@ -1,5 +1,7 @@
-//! Time and tasks: the system's clock, and tokio's timers and tasks. In tests those of a simulation, on a thread that
-//! runs one (`sim`): so whatever a node does or waits for goes through here.
+//! Clock, timers and tasks, backed by the system clock and tokio.
+//!
+//! On a thread that runs a simulation (`sim`), the simulated versions are used instead, so all
+//! timing and spawning in a node must go through this module.
 
 mod leisure;
 
@@ -21,11 +23,11 @@ pub(crate) struct Tasks {
     simulated: Simulated,
 }
 
-/// A future took longer than its limit.
+/// Error returned when a future exceeds its timeout.
 #[derive(Debug)]
 pub(crate) struct Elapsed;
 
-/// The clock of this machine that only goes on.
+/// Returns the current monotonic time.
 pub(crate) fn now() -> Instant {
     #[cfg(test)]
     if let Some(now) = sim::now() {
@@ -34,12 +36,12 @@ pub(crate) fn now() -> Instant {
     Instant::now()
 }
 
-/// How long ago an instant was.
+/// Returns the time elapsed since `instant`.
 pub(crate) fn since(instant: Instant) -> Duration {
     now().saturating_duration_since(instant)
 }
 
-/// The clock on the wall, which may be set at any time.
+/// Returns the wall-clock time, which may jump in either direction.
 pub(crate) fn time_of_day() -> SystemTime {
     #[cfg(test)]
     if let Some(time) = sim::time_of_day() {
@@ -48,19 +50,18 @@ pub(crate) fn time_of_day() -> SystemTime {
     SystemTime::now()
 }
 
-/// The time of day, in milliseconds since 1970; 0 before.
+/// Returns the wall-clock time in milliseconds since the Unix epoch, or 0 if the clock is earlier.
 pub(crate) fn wall_millis() -> u64 {
     let since = time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// A number for this life of the node, which no other of its lives has.
+/// Returns a time-based identifier that distinguishes this run of the node from its other runs.
 pub(crate) fn life() -> u64 {
     let since = time_of_day().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// Waits.
 pub(crate) async fn sleep(time: Duration) {
     #[cfg(test)]
     if let Some(sleep) = sim::sleep(time) {
@@ -69,7 +70,7 @@ pub(crate) async fn sleep(time: Duration) {
     tokio::time::sleep(time).await;
 }
 
-/// What comes of a future, if it does within a time.
+/// Awaits `future` for at most `limit`.
 pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::Output, Elapsed> {
     #[cfg(test)]
     if let Some(sleep) = sim::sleep(limit) {
@@ -78,38 +79,41 @@ pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Result<F::
     tokio::time::timeout(limit, future).await.map_err(|_| Elapsed)
 }
 
-/// How wide the slots are in which tokio keeps timers that are not near: one that ends within a slot has the thread wake at the slot's
-/// beginning as well.
+/// Slot width of the second level of tokio's timer wheel. A timer that expires inside a slot causes
+/// an extra wake-up at the start of that slot.
 const SLOT: Duration = Duration::from_millis(64);
-/// Timers are meant to end so long before a slot begins, since tokio takes a moment that has just begun for the next millisecond.
+/// Offset by which deadlines precede a slot boundary, because tokio rounds up to the next
+/// millisecond.
 const EARLY: Duration = Duration::from_micros(500);
-/// How long a wait that need not be exact leaves to something else to wake the thread: a little longer than from one heartbeat to the
-/// next but one, by the default times.
+/// Minimum time a coarse timer waits for another event to wake the thread: slightly more than two
+/// default heartbeat intervals.
 const LEISURE: Duration = Duration::from_millis(104);
 
-/// Waits for about so long: until the thread is awake for something else afterwards, or a sixth of a second more.
+/// Sleeps for at least `time`, then until the thread's next wake-up, but at most about 170 ms
+/// longer.
 pub(crate) async fn rest(time: Duration) {
     let from = now() + time;
     leisure::between(from, latest(from)).await;
 }
 
-/// A clock that ticks: at once, and then each time so long after the tick before was taken. Long periods need not be exact.
+/// Timer that ticks immediately and then one period after each consumed tick. Long periods use
+/// coarse timers.
 #[derive(Debug)]
 pub(crate) struct Interval {
     next: Instant,
-    /// Until when the next tick may wait for something else to wake the thread.
+    /// Deadline of the next tick if no other event wakes the thread first.
     latest: Instant,
     period: Duration,
 }
 
-/// Begins one.
+/// Creates an interval whose first tick is immediate.
 pub(crate) fn interval(period: Duration) -> Interval {
     let now = now();
     Interval { next: now, latest: now, period }
 }
 
 impl Interval {
-    /// Ticks so often from now on.
+    /// Changes the period, restarting the timer if the period differs.
     pub(crate) fn pace(&mut self, period: Duration) {
         if period != self.period {
             self.period = period;
@@ -117,17 +121,19 @@ impl Interval {
         }
     }
 
-    /// Ticks next when the thread is awake after an instant, as [`rest`] ends. What follows is to be said by then.
+    /// Schedules a coarse tick after `next`, like [`rest`]. Clears the period, so the caller must
+    /// schedule the following tick.
     pub(crate) fn after(&mut self, next: Instant) {
         (self.next, self.latest, self.period) = (next, latest(next), Duration::ZERO);
     }
 
-    /// Ticks next at an instant. What follows is to be said by then.
+    /// Schedules an exact tick at `next`. Clears the period, so the caller must schedule the
+    /// following tick.
     pub(crate) fn at(&mut self, next: Instant) {
         (self.next, self.latest, self.period) = (next, next, Duration::ZERO);
     }
 
-    /// Waits for the next tick. One that is dropped has not taken it.
+    /// Waits for the next tick. Cancel safe: dropping the future does not consume the tick.
     pub(crate) async fn tick(&mut self) {
         if self.next < self.latest {
             leisure::between(self.next, self.latest).await;
@@ -146,23 +152,24 @@ impl Interval {
     }
 }
 
-/// Until when a wait may go on that may end at an instant: the beginning of a slot.
+/// Returns the deadline of a coarse timer that is due at `from`, aligned to a timer wheel slot.
 fn latest(from: Instant) -> Instant {
     let latest = from + LEISURE;
     let past = (clock(latest) + EARLY).as_nanos() % SLOT.as_nanos();
     latest + SLOT - Duration::from_nanos(u64::try_from(past).unwrap_or_default())
 }
 
-/// When the process made its first runtime here: slots are counted from then.
+/// Creation time of the first cluster runtime in this process, used as the origin of timer wheel
+/// slots.
 static ORIGIN: OnceLock<Instant> = OnceLock::new();
 
-/// The runtime of a cluster's thread.
+/// Builds the single-threaded runtime of the cluster thread.
 pub(crate) fn build() -> io::Result<Runtime> {
     ORIGIN.get_or_init(Instant::now);
     Builder::new_current_thread().enable_all().on_thread_unpark(leisure::end_due).build()
 }
 
-/// The time that the clock shows at an instant: the same origin for all threads of the process.
+/// Converts `instant` to an offset from an origin shared by all threads of the process.
 fn clock(instant: Instant) -> Duration {
     #[cfg(test)]
     if let Some(shown) = sim::monotonic() {
@@ -171,7 +178,7 @@ fn clock(instant: Instant) -> Duration {
     instant.saturating_duration_since(*ORIGIN.get_or_init(Instant::now))
 }
 
-/// Results of work that would hold up the node's thread.
+/// Runs `work` on the blocking pool so that it does not stall the cluster thread.
 pub(crate) async fn aside<T: Default + Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     #[cfg(test)]
     if sim::now().is_some() {

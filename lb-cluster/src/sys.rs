@@ -1,16 +1,16 @@
-//! The only room of this crate that may hold `unsafe`.
+//! System call wrappers. This is the only module of the crate that may use `unsafe`.
 #![allow(unsafe_code)]
 
 use nix::sys::socket::{LinkAddr, SockaddrLike};
 use std::io;
 
-/// Ethernet's broadcast address, as long as the system keeps one.
+/// Ethernet broadcast address, padded to the size of `sll_addr`.
 const EVERYBODY: [u8; 8] = [0xff; 8];
-/// Of which so much counts.
+/// Length of an Ethernet address, in bytes.
 const LENGTH: u8 = 6;
 
-/// Frames of a protocol on an interface, for whoever is there: what a packet socket is bound to or sends to. No wrapper crate
-/// makes one.
+/// Builds the broadcast `sockaddr_ll` for `protocol` on interface `index`, for binding or sending
+/// on a packet socket. No wrapper crate provides a constructor.
 pub(crate) fn link_address(index: u32, protocol: u16) -> Option<LinkAddr> {
     let address = libc::sockaddr_ll {
         sll_family: u16::try_from(libc::AF_PACKET).ok()?,
@@ -22,31 +22,32 @@ pub(crate) fn link_address(index: u32, protocol: u16) -> Option<LinkAddr> {
         sll_addr: EVERYBODY,
     };
     let length = libc::socklen_t::try_from(size_of::<libc::sockaddr_ll>()).ok()?;
-    // SAFETY: the pointer and the length are those of a whole address of that family, which is copied.
+    // SAFETY: the pointer and length describe a fully initialised `sockaddr_ll`, which is copied.
     unsafe { LinkAddr::from_raw((&raw const address).cast(), Some(length)) }
 }
 
-/// Makes the calling thread one of real time; threads and processes that it starts are not.
+/// Switches the calling thread to `SCHED_RR`. Child threads and processes do not inherit the
+/// policy.
 ///
 /// # Errors
-/// The process may not have real time.
+/// Fails if the process may not use real-time scheduling.
 pub(crate) fn real_time(priority: i32) -> io::Result<()> {
     let priority = libc::sched_param { sched_priority: priority };
     let policy = libc::SCHED_RR | libc::SCHED_RESET_ON_FORK;
-    // SAFETY: 0 means the calling thread; the parameter is whole, and only read.
+    // SAFETY: PID 0 means the calling thread; the parameter is initialised and only read.
     done(unsafe { libc::sched_setscheduler(0, policy, &raw const priority) })
 }
 
-/// Has the calling thread run before all others that are not of real time; threads and processes that it starts do not.
+/// Sets the calling thread's nice value to -20. Child threads and processes do not inherit it.
 ///
 /// # Errors
-/// The system does not let the thread be an ordinary one.
+/// Fails if the kernel denies the scheduling policy or the nice value.
 pub(crate) fn nicest() -> io::Result<()> {
     let priority = libc::sched_param { sched_priority: 0 };
     let policy = libc::SCHED_OTHER | libc::SCHED_RESET_ON_FORK;
-    // SAFETY: 0 means the calling thread; the parameter is whole, and only read.
+    // SAFETY: PID 0 means the calling thread; the parameter is initialised and only read.
     done(unsafe { libc::sched_setscheduler(0, policy, &raw const priority) })?;
-    // SAFETY: it takes numbers alone; 0 means the calling thread, which is what the call is about on Linux.
+    // SAFETY: the call takes only integers. On Linux, ID 0 means the calling thread.
     done(unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, -20) })
 }
 

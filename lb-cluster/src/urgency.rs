@@ -1,16 +1,19 @@
-//! Threads that a lease hangs on run before whatever else the machine has to do: a few microseconds of them, many times a second,
-//! keep an address where it is. They are real-time threads of the lowest priority where the system lets them, else nice ones; the
-//! kernel itself keeps real-time threads from taking a whole processor (`sched_rt_runtime_us`).
+//! Scheduling priority for the threads that renew the VIP lease.
+//!
+//! These threads need a few microseconds of CPU many times per second, or the VIP moves. They use
+//! the lowest real-time priority if permitted, and nice -20 otherwise. The kernel prevents
+//! real-time threads from monopolising a CPU (`sched_rt_runtime_us`).
 
 use crate::sys;
 use nix::sys::resource::{Resource, setrlimit};
 
-/// The lowest of real time.
+/// Lowest real-time priority.
 pub(crate) const PRIORITY: i32 = 1;
-/// For [`Resource::RLIMIT_NICE`], whose scale is another: -20.
+/// Nice value -20 on the scale of [`Resource::RLIMIT_NICE`].
 const NICEST: u64 = 40;
 
-/// Lets threads of this process [`claim`] it also once it has given up its privileges. Without any nothing changes.
+/// Raises the resource limits so that threads can call [`claim`] after the process has dropped its
+/// privileges. Has no effect in an unprivileged process.
 pub fn allow() {
     let limits = [(Resource::RLIMIT_RTPRIO, PRIORITY.unsigned_abs().into()), (Resource::RLIMIT_NICE, NICEST)];
     for (resource, limit) in limits {
@@ -20,7 +23,8 @@ pub fn allow() {
     }
 }
 
-/// The calling thread is one of them, as far as the system lets it. What it starts is not.
+/// Raises the calling thread's priority as far as permitted. Child threads and processes do not
+/// inherit it.
 pub(crate) fn claim() {
     if sys::real_time(PRIORITY).is_err()
         && let Err(error) = sys::nicest()
@@ -34,7 +38,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use std::fs;
 
-    /// Of the fields of the calling thread in /proc this one.
+    /// Returns field `number` (1-based) of `/proc/thread-self/stat`.
     fn field(number: usize) -> String {
         let stat = fs::read_to_string("/proc/thread-self/stat").unwrap();
         let (_, fields) = stat.rsplit_once(") ").unwrap();
@@ -56,7 +60,7 @@ mod tests {
             (policy(), std::thread::spawn(policy).join().unwrap())
         });
         let (own, other) = claimed.join().unwrap();
-        // Round robin; where it may not be, as before.
+        // `SCHED_RR` (2), or still `SCHED_OTHER` (0) if real-time scheduling is not permitted.
         assert!(["2", "0"].contains(&own.as_str()), "{own}");
         assert_eq!(other, "0");
     }

@@ -1,18 +1,19 @@
-//! The histograms that `openraft` counts its batches in, under the name of the crate that it asks for.
+//! Minimal replacement for the histogram crate that `openraft` uses to record batch sizes.
 //!
-//! That crate computes the bounds of its buckets for sixteen widths at the first use, 27 MB that a process keeps to its end. Here is the one
-//! width that is used: four buckets for each power of two, whose bounds are told by the number of the bucket.
+//! On first use, the original crate computes bucket bounds for sixteen widths and never frees those
+//! 27 MB. This crate implements only the width in use: four buckets per power of two, with bounds
+//! computed from the bucket index.
 
 use std::{fmt, marker::PhantomData};
 
-/// Bits of a value, its highest one included, that tell buckets apart.
+/// Number of significant bits of a value, including the leading one, that select its bucket.
 const WIDTH: u32 = 3;
-/// Buckets for each power of two.
+/// Number of buckets per power of two.
 const GROUP: u64 = 1 << (WIDTH - 1);
-/// Buckets for all values.
+/// Number of buckets needed to cover all `u64` values.
 const BUCKETS: usize = GROUP as usize * (u64::BITS - WIDTH + 2) as usize;
 
-/// How often values of each size were met; `T` is there for callers that name it.
+/// Histogram with logarithmic buckets. `T` is unused and exists for API compatibility.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Histogram<T = ()> {
     counts: Box<[u64]>,
@@ -26,29 +27,30 @@ impl<T> Default for Histogram<T> {
 }
 
 impl<T> Histogram<T> {
-    /// A histogram without values.
+    /// Creates an empty histogram.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Counts a value.
+    /// Records one occurrence of `value`.
     pub fn record(&mut self, value: u64) {
         self.record_n(value, 1);
     }
 
-    /// Counts a value that was met `times`.
+    /// Records `times` occurrences of `value`.
     pub fn record_n(&mut self, value: u64, times: u64) {
         if let Some(count) = self.counts.get_mut(bucket(value)) {
             *count = count.saturating_add(times);
         }
     }
 
-    /// How many values were counted.
+    /// Returns the number of recorded values.
     pub fn total(&self) -> u64 {
         self.counts.iter().fold(0, |sum, count| sum.saturating_add(*count))
     }
 
-    /// The least value of the bucket that holds the value which `permille` of a thousand do not exceed; 0 without values.
+    /// Returns the lower bound of the bucket containing the `permille`/1000 quantile, or 0 if the
+    /// histogram is empty.
     fn quantile(&self, permille: u64) -> u64 {
         let rank = u128::from(self.total()) * u128::from(permille);
         let mut below = 0_u128;
@@ -59,7 +61,7 @@ impl<T> Histogram<T> {
         reached.map_or(0, least)
     }
 
-    /// The usual quantiles.
+    /// Returns the percentiles from P0.1 to P99.9.
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats {
             samples: self.total(),
@@ -75,24 +77,24 @@ impl<T> Histogram<T> {
     }
 }
 
-/// The bucket of a value: values below 8 have one each.
+/// Returns the bucket index of `value`. Values below 8 each have their own bucket.
 fn bucket(value: u64) -> usize {
     let shift = (u64::BITS - value.leading_zeros()).saturating_sub(WIDTH);
     (u64::from(shift) * GROUP + (value >> shift)) as usize
 }
 
-/// The least value of a bucket.
+/// Returns the smallest value that falls into `bucket`.
 fn least(bucket: usize) -> u64 {
     let bucket = bucket as u64;
     let shift = (bucket / GROUP).saturating_sub(1);
     (bucket - shift * GROUP) << shift
 }
 
-/// What [`Histogram::percentile_stats`] finds: the value that so many of a hundred do not exceed.
+/// Percentiles returned by [`Histogram::percentile_stats`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[allow(missing_docs)]
 pub struct PercentileStats {
-    /// How many values were counted.
+    /// Number of recorded values.
     pub samples: u64,
     pub p0_1: u64,
     pub p1: u64,
@@ -114,27 +116,27 @@ impl fmt::Display for PercentileStats {
     }
 }
 
-/// Histograms with names, printed as a line of quantiles for each.
+/// Set of named histograms, displayed as one line of percentiles each.
 #[derive(Debug, Clone, Default)]
 pub struct AsciiChart {
     lines: Vec<(String, PercentileStats)>,
 }
 
 impl AsciiChart {
-    /// A chart without lines.
+    /// Creates an empty chart.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// The chart with one more line.
+    /// Appends a line with the percentiles of `histogram`.
     #[must_use]
-    #[allow(clippy::needless_pass_by_value)] // openraft gives it away
+    #[allow(clippy::needless_pass_by_value)] // openraft passes the histogram by value
     pub fn add(mut self, name: &str, histogram: Histogram) -> Self {
         self.lines.push((name.to_owned(), histogram.percentile_stats()));
         self
     }
 
-    /// What is printed.
+    /// Returns the chart itself, which implements `Display`.
     pub fn detailed(&self) -> &Self {
         self
     }

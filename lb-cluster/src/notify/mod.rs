@@ -1,7 +1,8 @@
-//! `notify`: a command that is told when this node takes the addresses and lets go of them.
+//! The `notify` command, which runs when this node acquires or releases the VIPs.
 //!
-//! A runs at a time, in the order of what happened, each for a limited time. It is run by the process that keeps its
-//! privileges, which knows the command from the configuration: who carries traffic says only what happened.
+//! Invocations run one at a time, in event order, each with a timeout. The privileged monitor
+//! process runs the command and takes its path from the configuration; the worker only reports the
+//! events.
 
 mod queue;
 mod runner;
@@ -12,17 +13,17 @@ pub use runner::{Runner, Sender, pair};
 use std::net::IpAddr;
 use std::time::Duration;
 
-/// What is run.
+/// Configuration of the `notify` command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {
-    /// The program.
+    /// Path of the executable.
     pub program: String,
-    /// How long it may run.
+    /// Time after which an invocation is killed.
     pub limit: Duration,
-    /// The cluster's name.
+    /// Cluster name, passed as `LB_CLUSTER`.
     pub cluster: String,
-    /// This node's name.
+    /// This node's name, passed as `LB_NODE`.
     pub node: String,
-    /// The addresses.
+    /// VIPs, passed as arguments.
     pub addresses: Vec<IpAddr>,
 }

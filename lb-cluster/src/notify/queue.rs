@@ -1,28 +1,28 @@
-//! What waits to be told: pure.
+//! Queue of pending notifications. No I/O.
 
 use serde::{Deserialize, Serialize};
 use std::collections::VecDeque;
 
-/// What waits while a command runs, at most; each says the whole of what is so now.
+/// Maximum number of queued notifications. Each carries the full state, so old ones can be dropped.
 const LONGEST: usize = 64;
 
-/// Something to tell.
+/// Notification that this node acquired or released the VIPs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notice {
-    /// This node took the addresses; else it let go of them.
+    /// True if the VIPs were acquired, false if released.
     pub acquired: bool,
-    /// The term in which it leads.
+    /// Raft term in which this node held the VIPs.
     pub term: u64,
 }
 
 impl Notice {
-    /// How the command is told.
+    /// Returns the event name passed as the command's first argument.
     pub fn name(self) -> &'static str {
         if self.acquired { "acquired" } else { "released" }
     }
 }
 
-/// In order, each once.
+/// FIFO of notifications that drops consecutive duplicates.
 #[derive(Debug, Default)]
 pub(super) struct Queue {
     waiting: VecDeque<Notice>,
@@ -30,7 +30,8 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Takes one in, unless it is no news. When too many wait, the oldest pair goes, which nothing depends on any more.
+    /// Queues `notice` unless it repeats the current state. On overflow, drops the oldest pair,
+    /// which later notifications supersede.
     pub(super) fn push(&mut self, notice: Notice) {
         if self.last == Some(notice) || self.last.is_none() && !notice.acquired {
             return;
@@ -42,7 +43,7 @@ impl Queue {
         }
     }
 
-    /// Nobody says anything any more: what is held is held no longer.
+    /// Queues a final release if the sender disconnected while holding the VIPs.
     pub(super) fn end(&mut self) {
         if let Some(last) = self.last.filter(|last| last.acquired) {
             self.push(Notice { acquired: false, ..last });

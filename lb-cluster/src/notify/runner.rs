@@ -1,4 +1,4 @@
-//! Runs the command: a thread, and the way to it.
+//! Thread that runs the `notify` command, and the channel that feeds it.
 
 use super::queue::Queue;
 use super::{Command, Notice};
@@ -17,22 +17,23 @@ use std::process::{Child, Stdio};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// How often a command that runs is looked after.
+/// Interval at which a running command is polled for exit.
 const LOOK: Duration = Duration::from_millis(20);
-/// The longest packet.
+/// Maximum size of a notification packet, in bytes.
 const PACKET: usize = 32;
 
-/// The way from who knows to who tells: an end for each, in one process or in two.
+/// Creates the notification channel. Its two ends may be used in different processes.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the socket pair cannot be created.
 pub fn pair() -> io::Result<(Sender, OwnedFd)> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
     Ok((Sender { socket: ours, runner: None }, theirs))
 }
 
-/// Says what happened. Dropping it has the rest told, and waits for that where the runner is of this process.
+/// Sending end of the notification channel. If it owns the runner thread, dropping it waits for the
+/// pending notifications to be processed.
 #[derive(Debug)]
 pub struct Sender {
     socket: OwnedFd,
@@ -40,13 +41,13 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Takes over a runner that is a thread of this process.
+    /// Takes ownership of a runner thread in this process, to join it on drop.
     pub fn with(mut self, runner: Runner) -> Self {
         self.runner = Some(runner);
         self
     }
 
-    /// Says it, and does not wait.
+    /// Sends a notification without blocking.
     pub fn tell(&self, notice: Notice) {
         let packet = postcard::to_allocvec(&notice).unwrap_or_default();
         if let Err(error) = send(self.socket.as_raw_fd(), &packet, MsgFlags::MSG_NOSIGNAL) {
@@ -64,27 +65,27 @@ impl Drop for Sender {
     }
 }
 
-/// The thread that runs the command.
+/// Handle to the thread that runs the `notify` command.
 #[derive(Debug)]
 pub struct Runner(JoinHandle<()>);
 
 impl Runner {
-    /// Starts it. It ends when the other side is gone and all has been told.
+    /// Spawns the thread. It exits once the sender has disconnected and the queue is empty.
     ///
     /// # Errors
-    /// There can be no thread.
+    /// Fails if the thread cannot be spawned.
     pub fn start(notices: OwnedFd, command: Command) -> io::Result<Self> {
         let work = move || run(&notices, &command);
         Ok(Self(thread::Builder::new().name("lb-notify".into()).spawn(work)?))
     }
 
-    /// Waits for its end.
+    /// Waits for the thread to exit.
     pub fn wait(self) {
         let _ = self.0.join();
     }
 }
 
-/// A command that runs.
+/// Invocation of the `notify` command in progress.
 struct Running {
     child: Child,
     notice: Notice,
@@ -117,7 +118,7 @@ fn run(notices: &OwnedFd, command: &Command) {
     }
 }
 
-/// Takes in what was said. False: nothing more will be.
+/// Queues all received notifications. Returns false if the channel is closed or broken.
 fn receive(notices: &OwnedFd, queue: &mut Queue) -> bool {
     let mut packet = [0; PACKET];
     loop {
@@ -153,12 +154,12 @@ fn start(notice: Notice, command: &Command) -> Option<Running> {
     }
 }
 
-/// None: it is over.
+/// Polls the child and kills it on timeout. Returns `None` once it has exited.
 fn look_after(mut running: Running, command: &Command) -> Option<Running> {
     match running.child.try_wait() {
         Ok(None) if Instant::now() < running.ends => return Some(running),
         Ok(None) => {
-            // With all that it has started.
+            // Kill the whole process group, including the command's children.
             if let Ok(group) = i32::try_from(running.child.id()) {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
@@ -188,7 +189,8 @@ mod tests {
 
     fn command(home: &Path, script: &str, limit: Duration) -> Command {
         let program = home.join("moved");
-        // By another process: a descriptor that is open for writing could be inherited by a child of another test.
+        // Write the script from a subprocess: another test's child could inherit a writable
+        // descriptor and cause `ETXTBSY`.
         let write = "printf '#!/bin/sh\\n%s\\n' \"$1\" > \"$0\"; chmod 700 \"$0\"";
         let written =
             std::process::Command::new("sh").args(["-ec", write]).arg(&program).arg(script).status();
@@ -220,7 +222,7 @@ mod tests {
         let home = tempfile::tempdir().unwrap();
         let log = home.path().join("log");
         crate::urgency::allow();
-        // Of its fields in /proc the 41st is its policy, the 19th how nice it is.
+        // In `/proc/self/stat`, field 41 is the scheduling policy and field 19 the nice value.
         let script = format!(
             "(cut -d')' -f2 /proc/self/stat | cut -d' ' -f18,40; \
              grep -cE '^Max (nice|realtime) priority +0 +0 ' /proc/self/limits) > {}",

@@ -1,5 +1,5 @@
-//! Waits that need not end on the dot: they end while the thread is awake for something else. So a node at rest wakes for its leader's
-//! heartbeats, and for little else.
+//! Coarse timers, which fire when the thread is woken by another event. An idle node thus wakes for
+//! little more than its leader's heartbeats.
 
 use crate::runtime::{now, sleep};
 use std::cell::RefCell;
@@ -12,9 +12,9 @@ thread_local! {
     static WAITS: RefCell<Waits> = const { RefCell::new(Waits::new()) };
 }
 
-/// The waits of a thread.
+/// Pending coarse timers of one thread.
 struct Waits {
-    /// By the instant from which each may end, and its number.
+    /// Wakers, keyed by earliest firing time and timer ID.
     wakers: BTreeMap<(Instant, u64), Waker>,
     begun: u64,
 }
@@ -24,14 +24,14 @@ impl Waits {
         Self { wakers: BTreeMap::new(), begun: 0 }
     }
 
-    /// The waker of a wait that may end now.
+    /// Removes one timer that is due at `now` and returns its waker.
     fn due(&mut self, now: Instant) -> Option<Waker> {
         let first = self.wakers.first_entry().filter(|first| first.key().0 <= now)?;
         Some(first.remove())
     }
 }
 
-/// Ends the waits that may end by now. The runtime calls this whenever its thread has been woken.
+/// Fires all coarse timers that are due. The runtime calls this whenever its thread unparks.
 pub(super) fn end_due() {
     if WAITS.with_borrow(|waits| waits.wakers.is_empty()) {
         return;
@@ -42,7 +42,7 @@ pub(super) fn end_due() {
     }
 }
 
-/// Waits until the thread is awake after `from`, but no longer than `until`.
+/// Waits until the thread's first wake-up after `from`, or until `until` at the latest.
 pub(super) async fn between(from: Instant, until: Instant) {
     let mut wait = Wait { from, number: None };
     tokio::select! {
@@ -52,7 +52,7 @@ pub(super) async fn between(from: Instant, until: Instant) {
     }
 }
 
-/// A wait, with its number once it has been polled.
+/// Coarse timer. It receives its ID when first polled.
 struct Wait {
     from: Instant,
     number: Option<u64>,
@@ -81,7 +81,7 @@ impl Wait {
 impl Drop for Wait {
     fn drop(&mut self) {
         if let Some(number) = self.number {
-            // A thread that ends may have forgotten its waits already.
+            // The thread-local may already be destroyed during thread exit.
             let _ = WAITS.try_with(|waits| waits.borrow_mut().wakers.remove(&(self.from, number)));
         }
     }

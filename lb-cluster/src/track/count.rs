@@ -1,10 +1,10 @@
-//! Results of a script in a row, and the verdict they come to. Pure.
+//! `rise` and `fall` hysteresis for the results of a `track-script`. No I/O.
 
-/// Whether a script is well.
+/// Passing or failing state of one script.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Count {
     well: bool,
-    /// Results in a row that say otherwise.
+    /// Number of consecutive results that contradict the current state.
     against: u32,
 }
 
@@ -15,7 +15,7 @@ impl Default for Count {
 }
 
 impl Count {
-    /// Takes in a result. True: it has turned.
+    /// Records a result and returns true if the state changed.
     pub(super) fn note(&mut self, succeeded: bool, (rise, fall): (u32, u32)) -> bool {
         if succeeded == self.well {
             self.against = 0;

@@ -1,6 +1,7 @@
-//! `track-script`: commands of the operator that say whether this node may hold the addresses.
+//! `track-script`: operator-defined commands that determine whether this node may hold the VIPs.
 //!
-//! Scripts are run by the process that keeps its privileges, which knows them from the configuration; the node hears only whether all is well.
+//! The privileged monitor process runs the scripts and takes them from the configuration. The node
+//! receives only the number of failing scripts.
 
 mod count;
 mod runner;
@@ -9,17 +10,17 @@ pub use runner::{Tracker, Watch, pair};
 
 use std::time::Duration;
 
-/// A script that is run again and again.
+/// Configuration of a periodically executed `track-script`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Script {
-    /// The program and its arguments.
+    /// The executable followed by its arguments.
     pub words: Vec<String>,
-    /// How long it waits between two runs.
+    /// Interval between the starts of two runs.
     pub interval: Duration,
-    /// How long one run may take.
+    /// Time after which a run is killed and counts as failed.
     pub limit: Duration,
-    /// So many runs that succeed in a row make it well again.
+    /// Number of consecutive successes after which the script counts as passing.
     pub rise: u32,
-    /// So many that fail make it ill.
+    /// Number of consecutive failures after which the script counts as failing.
     pub fall: u32,
 }

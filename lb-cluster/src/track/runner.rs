@@ -1,4 +1,4 @@
-//! Runs the scripts: a thread for each, and the way to the node.
+//! Runs each `track-script` on its own thread and reports the results to the node.
 
 use super::Script;
 use super::count::Count;
@@ -18,36 +18,38 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-/// The longest pause between two looks at a script that runs.
+/// Maximum interval at which a running script is polled for exit.
 const LOOK: Duration = Duration::from_millis(20);
 
-/// The socket between the threads that run scripts and the node: an end for each, in one process or in two.
+/// Creates the channel from the script threads to the node. Its two ends may be used in different
+/// processes.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the socket pair cannot be created.
 pub fn pair() -> io::Result<(Watch, OwnedFd)> {
     let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
     let (ours, theirs) = socketpair(AddressFamily::Unix, SockType::SeqPacket, None, flags)?;
     Ok((Watch { socket: ours, ill: 0, tracker: None }, theirs))
 }
 
-/// The node's end. Dropping it ends the scripts, and waits for that where they are of this process.
+/// The node's end of the script channel. Dropping it stops the scripts and joins their threads if
+/// it owns them.
 #[derive(Debug)]
 pub struct Watch {
     socket: OwnedFd,
-    /// Scripts that fail.
+    /// Number of failing scripts, as last reported.
     ill: u8,
     tracker: Option<Tracker>,
 }
 
 impl Watch {
-    /// Takes over threads of this process.
+    /// Takes ownership of script threads in this process, to join them on drop.
     pub fn with(mut self, tracker: Tracker) -> Self {
         self.tracker = Some(tracker);
         self
     }
 
-    /// No script fails, as far as was heard.
+    /// Reads pending reports and returns whether all scripts are passing.
     pub fn is_well(&mut self) -> bool {
         let mut packet = [0];
         while let Ok(1) = recv(self.socket.as_raw_fd(), &mut packet, MsgFlags::empty()) {
@@ -66,15 +68,15 @@ impl Drop for Watch {
     }
 }
 
-/// The threads that run scripts.
+/// Handles to the threads that run the scripts.
 #[derive(Debug)]
 pub struct Tracker(Vec<JoinHandle<()>>);
 
 impl Tracker {
-    /// Starts a thread for each script. The threads end when the other side is gone.
+    /// Spawns one thread per script. The threads exit when the node closes its end of the channel.
     ///
     /// # Errors
-    /// There can be no thread.
+    /// Fails if a thread cannot be spawned.
     pub fn start(watch: OwnedFd, scripts: Vec<Script>) -> io::Result<Self> {
         let (watch, ill) = (Arc::new(watch), Arc::<Mutex<u8>>::default());
         let start = |script| {
@@ -84,7 +86,7 @@ impl Tracker {
         scripts.into_iter().map(start).collect::<io::Result<_>>().map(Self)
     }
 
-    /// Waits for the threads to end.
+    /// Waits for all script threads to exit.
     pub fn wait(self) {
         for thread in self.0 {
             let _ = thread.join();
@@ -92,7 +94,8 @@ impl Tracker {
     }
 }
 
-/// Whether the node is gone: it never writes, so anything but silence is its end.
+/// Returns whether the node has disconnected. It never writes, so any result other than would-block
+/// means that it has.
 fn is_alone(watch: &OwnedFd) -> bool {
     !matches!(recv(watch.as_raw_fd(), &mut [0], MsgFlags::empty()), Err(Errno::EAGAIN | Errno::EINTR))
 }
@@ -112,17 +115,18 @@ fn run(script: &Script, watch: &OwnedFd, ill: &Mutex<u8>) {
                 }
             };
             process::tell(severity, &text);
-            // Locked until the node is told, so that the last message is the present state.
+            // Hold the lock while sending, so that the last message carries the current count.
             let mut ill = ill.lock().unwrap_or_else(PoisonError::into_inner);
             *ill = if result.is_ok() { ill.saturating_sub(1) } else { ill.saturating_add(1) };
-            // A node that reads so slowly is not fit anyway.
+            // A full socket means that the node has stalled and is unhealthy anyway.
             let _ = send(watch.as_raw_fd(), &[*ill], MsgFlags::MSG_NOSIGNAL);
         }
         while let Some(rest) = script.interval.checked_sub(begun.elapsed()) {
             if is_alone(watch) {
                 return;
             }
-            // The end of the node wakes the thread. A rest is rounded up to whole milliseconds.
+            // `poll` wakes early if the node disconnects. The timeout is rounded up to whole
+            // milliseconds.
             let rest = PollTimeout::try_from(rest + Duration::from_millis(1)).unwrap_or(PollTimeout::MAX);
             if poll(&mut [PollFd::new(watch.as_fd(), PollFlags::POLLIN)], rest).is_err() {
                 thread::sleep(LOOK);
@@ -131,7 +135,8 @@ fn run(script: &Script, watch: &OwnedFd, ill: &Mutex<u8>) {
     }
 }
 
-/// Runs the script once, and says in words why it fails. None: the node is gone.
+/// Runs the script once and returns its result with any failure reason, or `None` if the node has
+/// disconnected.
 fn try_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
     let (program, arguments) = script.words.split_first()?;
     let started = process::program(program)
@@ -156,7 +161,7 @@ fn try_once(script: &Script, watch: &OwnedFd) -> Option<Result<(), String>> {
         }
         let is_alone = is_alone(watch);
         if is_alone || Instant::now() >= ends {
-            // The whole process group: the script, and all that it has started.
+            // Kill the whole process group, including the script's children.
             if let Ok(group) = i32::try_from(child.id()) {
                 let _ = killpg(Pid::from_raw(group), Signal::SIGKILL);
             }
@@ -202,7 +207,7 @@ mod tests {
         turns(&mut watch, false);
         std::fs::write(&second, "").unwrap();
         std::fs::remove_file(&first).unwrap();
-        // The one that is well again does not hide the other, whichever is heard first.
+        // One script's recovery must not mask the other's failure, in either report order.
         thread::sleep(Duration::from_millis(100));
         turns(&mut watch, false);
         std::fs::remove_file(&second).unwrap();
