@@ -1,4 +1,4 @@
-//! The routes, and what each takes and gives.
+//! HTTP routes and their handlers.
 
 use crate::notes::{self, Draft, Note, Page};
 use crate::problem::Problem;
@@ -18,27 +18,27 @@ use std::time::Duration;
 use tokio::time::timeout;
 use uuid::Uuid;
 
-/// The largest request body, in bytes.
+/// Maximum size of a request body, in bytes.
 const REQUEST_LIMIT: usize = 64 << 10;
-/// How long a request may take.
+/// Maximum time to handle one request.
 const TIME_LIMIT: Duration = Duration::from_secs(8);
-/// How long the readiness page waits for the database.
+/// Timeout for the database query behind `/ready`.
 const READY_LIMIT: Duration = Duration::from_secs(1);
 
 const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
 
-/// What the handlers share.
+/// State shared by the request handlers.
 #[derive(Clone, Debug)]
 pub struct App {
-    /// Connections to the database that takes writes.
+    /// Connection pool for the primary database.
     pub writes: Pool,
-    /// Connections to one that shows every acknowledged write.
+    /// Connection pool for reads; its database must reflect every acknowledged write.
     pub reads: Pool,
-    /// Whether the program is about to end.
+    /// Set while the process is draining before shutdown.
     pub draining: Draining,
 }
 
-/// All routes.
+/// Builds the API router.
 pub fn routes(app: App) -> Router {
     Router::new()
         .route("/api/notes", get(list).post(create))
@@ -50,7 +50,7 @@ pub fn routes(app: App) -> Router {
         .with_state(app)
 }
 
-/// Passes the request's identity through, or gives it one, and answers in time.
+/// Middleware that propagates or generates `X-Request-ID` and enforces the request timeout.
 async fn within_limits(request: Request<Body>, next: Next) -> Response {
     let given = request.headers().get(REQUEST_ID).cloned();
     let fresh = || HeaderValue::from_str(&Uuid::now_v7().to_string());
@@ -60,7 +60,7 @@ async fn within_limits(request: Request<Body>, next: Next) -> Response {
     if let Ok(id) = id {
         response.headers_mut().insert(REQUEST_ID, id);
     }
-    // What one visitor reads is stale a moment later.
+    // Notes can change at any moment, so responses must not be cached.
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
@@ -75,7 +75,7 @@ impl App {
     }
 }
 
-/// Whether a request that needs the database would succeed.
+/// Reports whether a request that needs the database would succeed.
 async fn ready(State(app): State<App>) -> Response {
     let ask = async {
         let database = app.writes().await?;
@@ -133,7 +133,7 @@ async fn read(State(app): State<App>, Path(id): Path<String>) -> Result<Json<Not
 struct Edit {
     #[serde(flatten)]
     draft: Draft,
-    /// The version that the client has seen.
+    /// Version of the note that the client last read.
     version: i64,
 }
 
@@ -154,7 +154,7 @@ async fn delete(State(app): State<App>, Path(id): Path<String>) -> Result<Status
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What cannot be an identity names no note.
+/// Validates a note ID, mapping a malformed one to 404.
 fn known(id: String) -> Result<String, Problem> {
     if is_id(&id) { Ok(id) } else { Err(Problem::NotFound) }
 }

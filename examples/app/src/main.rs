@@ -1,18 +1,18 @@
-//! The application tier: a shared notebook as an HTTP API, over any PostgreSQL.
+//! The application tier: an HTTP API for a shared notebook, backed by any PostgreSQL server.
 //!
-//! | request | answer |
+//! | request | response |
 //! |---|---|
-//! | `POST /api/notes` `{"title", "body"}` | 201, the note, and its place in `Location` |
-//! | `GET /api/notes?limit=&after=&q=` | `{"notes": [...], "next": ...}`, the newest first; `next` is `after` of the next page |
+//! | `POST /api/notes` `{"title", "body"}` | 201, the note, and its URL in `Location` |
+//! | `GET /api/notes?limit=&after=&q=` | `{"notes": [...], "next": ...}`, newest first; pass `next` as `after` for the next page |
 //! | `GET /api/notes/{id}` | the note |
-//! | `PUT /api/notes/{id}` `{"title", "body", "version"}` | the note; 409 when it has another version by now |
+//! | `PUT /api/notes/{id}` `{"title", "body", "version"}` | the note; 409 if the version is stale |
 //! | `DELETE /api/notes/{id}` | 204 |
-//! | `GET /health` | 200, or 503 once the program is about to end: what a balancer asks |
-//! | `GET /ready` | 200 when the database answers, else 503: what an operator asks |
+//! | `GET /health` | 200, or 503 while draining; for load balancer health checks |
+//! | `GET /ready` | 200 if the database responds, otherwise 503; for operators |
 //!
-//! Errors are `{"error": {"code", "message"}}`: 400 `invalid`, 404 `not_found`, 409 `conflict`, 413
-//! `too_large`, 503 `unavailable` with
-//! `Retry-After`. A write that got 503 may have been done or not.
+//! Errors have the body `{"error": {"code", "message"}}`: 400 `invalid`, 404 `not_found`, 409
+//! `conflict`, 413 `too_large`, 503 `unavailable` with `Retry-After`. A write that returned 503 may
+//! or may not have been applied.
 
 mod api;
 mod notes;
@@ -38,7 +38,7 @@ usage: lb-example-app [OPTION...]
   --drain SECONDS         how long /health says 503 before the end (3)
 The database's password is DB_PASSWORD of the environment, if it is not in the URL.";
 
-/// How long a connection to the database may take, and how long a request waits for one.
+/// Timeout for connecting to the database, and for waiting for a pooled connection.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
 
 struct Options {
@@ -101,21 +101,22 @@ async fn run(options: Options) -> Result<(), Box<dyn Error>> {
     let Options { service, database, reads, pool } = options;
     let writes = self::pool(database, pool, &service.name)?;
     let reads = reads.map_or_else(|| Ok(writes.clone()), |reads| self::pool(reads, pool, &service.name))?;
-    // The database may come later than this program; until then requests are answered that it cannot be asked.
+    // The database may start after this process; requests get 503 until it does.
     tokio::spawn(migrate(writes.clone()));
     let app = api::App { writes, reads, draining: service.draining.clone() };
     service.run(api::routes(app)).await?;
     Ok(())
 }
 
-/// At most `size` connections to a database.
+/// Builds a pool of at most `size` database connections.
 fn pool(mut database: Config, size: usize, name: &str) -> Result<Pool, deadpool_postgres::BuildError> {
     if let (None, Ok(password)) = (database.get_password(), std::env::var("DB_PASSWORD")) {
         database.password(password);
     }
     database.connect_timeout(CONNECT_LIMIT);
     database.application_name(name);
-    // Fast: a connection that has ended is known to have; asking on each use would double the round trips.
+    // `Fast` only checks whether the connection is closed; a test query on each use would double
+    // the round trips.
     let recycle = ManagerConfig { recycling_method: RecyclingMethod::Fast };
     Pool::builder(Manager::from_config(database, NoTls, recycle))
         .max_size(size)

@@ -1,6 +1,7 @@
-//! The notebook: notes, and what can be done with them. The SQL is what PostgreSQL and SQLite both understand.
+//! Storage operations on notes, in SQL that both PostgreSQL and SQLite accept.
 //!
-//! Every parameter is sent with its type, so that a statement takes one round trip and none is kept on a connection.
+//! Every parameter is sent with its type, so a statement takes one round trip and leaves no
+//! prepared statement on the connection.
 
 use crate::problem::Problem;
 use deadpool_postgres::Client;
@@ -10,59 +11,56 @@ use tokio_postgres::Row;
 use tokio_postgres::types::Type;
 use uuid::Uuid;
 
-/// The longest title, in characters.
+/// Maximum length of a title, in characters.
 const TITLE_LIMIT: usize = 200;
-/// The longest text, in characters.
+/// Maximum length of a note's body, in characters.
 const BODY_LIMIT: usize = 10_000;
 
-/// The columns of a note, in the order that `Note::from_row` reads them.
+/// Column list of a note, in the order that `note` reads them.
 macro_rules! columns {
     () => {
         "id, title, body, version, created, updated"
     };
 }
 
-/// A note.
+/// A stored note.
 #[derive(Debug, Serialize)]
 pub struct Note {
-    /// 32 hexadecimal digits, in the order of their making (UUID version 7).
+    /// UUIDv7 as 32 hexadecimal digits, so IDs sort by creation time.
     pub id: String,
-    /// Its first line.
     pub title: String,
-    /// Its text.
     pub body: String,
-    /// How many times it was written.
+    /// Starts at 1 and is incremented by every update.
     pub version: i64,
-    /// When it was made, in milliseconds since 1970.
+    /// Creation time, in milliseconds since the Unix epoch.
     pub created: i64,
-    /// When it was last written, in milliseconds since 1970.
+    /// Time of the last write, in milliseconds since the Unix epoch.
     pub updated: i64,
 }
 
-/// What a client writes.
+/// The client-supplied fields of a note.
 #[derive(Debug, Deserialize)]
 pub struct Draft {
-    /// At most 200 characters, not only spaces.
+    /// At most 200 characters; must not be blank.
     pub title: String,
     /// At most 10,000 characters.
     #[serde(default)]
     pub body: String,
 }
 
-/// A part of the list, the newest first.
+/// One page of the note list, newest first.
 #[derive(Debug, Serialize)]
 pub struct Page {
-    /// The notes.
     pub notes: Vec<Note>,
-    /// Where the next page begins, if there is one.
+    /// Cursor for the next page, or `None` on the last page.
     pub next: Option<String>,
 }
 
 impl Draft {
-    /// Checks the lengths.
+    /// Validates the title and the body.
     ///
     /// # Errors
-    /// Which is wrong.
+    /// `Problem::Invalid` if a field has an invalid length or contains NUL.
     pub fn check(&self) -> Result<(), Problem> {
         if self.title.trim().is_empty() || self.title.chars().count() > TITLE_LIMIT {
             return Err(Problem::Invalid(format!("title: 1 to {TITLE_LIMIT} characters")));
@@ -70,7 +68,7 @@ impl Draft {
         if self.body.chars().count() > BODY_LIMIT {
             return Err(Problem::Invalid(format!("body: at most {BODY_LIMIT} characters")));
         }
-        // PostgreSQL has no text with it.
+        // PostgreSQL text values cannot contain NUL.
         if self.title.contains('\0') || self.body.contains('\0') {
             return Err(Problem::Invalid("no NUL characters".into()));
         }
@@ -78,10 +76,10 @@ impl Draft {
     }
 }
 
-/// Makes a note.
+/// Inserts a new note.
 ///
 /// # Errors
-/// The database's.
+/// Fails if the database query fails.
 pub async fn create(database: &Client, draft: &Draft) -> Result<Note, Problem> {
     let (id, time) = (Uuid::now_v7().simple().to_string(), now());
     let sql =
@@ -96,10 +94,10 @@ pub async fn create(database: &Client, draft: &Draft) -> Result<Note, Problem> {
     rows.first().map(note).transpose()?.ok_or_else(|| Problem::Broken("a new note did not come back".into()))
 }
 
-/// At most `limit` notes older than `after` that contain `search`, the newest first.
+/// Returns up to `limit` notes that are older than `after` and contain `search`, newest first.
 ///
 /// # Errors
-/// The database's.
+/// Fails if the database query fails.
 pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u8) -> Result<Page, Problem> {
     let sql = concat!(
         "SELECT ",
@@ -107,10 +105,10 @@ pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u
         r" FROM notes WHERE id < $1 AND (lower(title) LIKE $2 ESCAPE '\' OR lower(body) LIKE $2 ESCAPE '\')",
         " ORDER BY id DESC LIMIT $3"
     );
-    // Greater than every identity: those are hexadecimal.
+    // "g" sorts after every ID, because IDs are hexadecimal.
     let after = after.unwrap_or("g");
     let (pattern, limit) = (pattern(search), usize::from(limit));
-    // One more shows whether there is a next page.
+    // Fetch one extra row to detect whether there is a next page.
     let count = i64::try_from(limit + 1).unwrap_or(i64::MAX);
     let values = [(&after as _, Type::TEXT), (&pattern as _, Type::TEXT), (&count as _, Type::INT8)];
     let rows = database.query_typed(sql, &values).await?;
@@ -121,20 +119,20 @@ pub async fn list(database: &Client, after: Option<&str>, search: &str, limit: u
     Ok(Page { notes, next })
 }
 
-/// One note.
+/// Returns the note with the given ID.
 ///
 /// # Errors
-/// That there is none; the database's.
+/// Fails if the note does not exist or the database query fails.
 pub async fn read(database: &Client, id: &str) -> Result<Note, Problem> {
     let sql = concat!("SELECT ", columns!(), " FROM notes WHERE id = $1");
     let rows = database.query_typed(sql, &[(&id, Type::TEXT)]).await?;
     rows.first().map(note).transpose()?.ok_or(Problem::NotFound)
 }
 
-/// Writes a note anew, if it still has this version.
+/// Updates a note if its current version is `version`.
 ///
 /// # Errors
-/// That there is none, or that it has another version; the database's.
+/// Fails if the note does not exist, its version differs, or the database query fails.
 pub async fn update(database: &Client, id: &str, draft: &Draft, version: i64) -> Result<Note, Problem> {
     let sql = concat!(
         "UPDATE notes SET title = $1, body = $2, version = version + 1, updated = $3 WHERE id = $4 AND version = $5 RETURNING ",
@@ -158,7 +156,7 @@ pub async fn update(database: &Client, id: &str, draft: &Draft, version: i64) ->
 /// Deletes a note.
 ///
 /// # Errors
-/// That there is none; the database's.
+/// Fails if the note does not exist or the database query fails.
 pub async fn delete(database: &Client, id: &str) -> Result<(), Problem> {
     let rows =
         database.query_typed("DELETE FROM notes WHERE id = $1 RETURNING id", &[(&id, Type::TEXT)]).await?;
@@ -176,7 +174,7 @@ fn note(row: &Row) -> Result<Note, Problem> {
     })
 }
 
-/// A pattern for `LIKE` that finds the text anywhere, in small letters.
+/// Builds a lowercase `LIKE` pattern that matches `search` as a literal substring.
 fn pattern(search: &str) -> String {
     let mut pattern = String::from("%");
     for character in search.to_lowercase().chars() {

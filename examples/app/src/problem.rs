@@ -1,4 +1,4 @@
-//! What a request gets when it does not get what it asked for: a status and a body of one form,
+//! Error responses: an HTTP status and a body of the form
 //! `{"error": {"code": "...", "message": "..."}}`.
 
 use axum::Json;
@@ -7,20 +7,20 @@ use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tokio_postgres::error::SqlState;
 
-/// Why there is no answer.
+/// Reason why a request failed.
 #[derive(Debug)]
 pub enum Problem {
-    /// 400: the request makes no sense.
+    /// 400: the request is malformed or fails validation.
     Invalid(String),
-    /// 413: the request is larger than any note.
+    /// 413: the request body exceeds the size limit.
     TooLarge,
     /// 404: there is no such note.
     NotFound,
-    /// 409: somebody else changed the note first; it has this version now.
+    /// 409: the note was modified concurrently. Holds its current version.
     Conflict(i64),
-    /// 503: the database cannot be asked now. What a write has done is unknown.
+    /// 503: the database is temporarily unavailable. The outcome of a write is unknown.
     Unavailable(String),
-    /// 500: the database refuses what the program does.
+    /// 500: the database rejected the application's statement.
     Broken(String),
 }
 
@@ -35,7 +35,7 @@ impl IntoResponse for Problem {
                 "conflict",
                 format!("the note has been changed: it has version {version} now"),
             ),
-            // What the database said is for the operator, not for the visitor.
+            // Database errors are logged for the operator and not exposed to the client.
             Self::Unavailable(cause) => {
                 eprintln!("the database cannot be asked: {cause}");
                 (StatusCode::SERVICE_UNAVAILABLE, "unavailable", "the database cannot be asked now".into())
@@ -64,8 +64,8 @@ impl From<deadpool_postgres::PoolError> for Problem {
 }
 
 impl From<tokio_postgres::Error> for Problem {
-    /// Without a code the connection has failed. With one it depends: classes 08, 53, 57 and 58 are the server's state,
-    /// and a conflict of transactions passes.
+    /// Classifies a database error. Transient errors become 503: connection failures (no SQLSTATE),
+    /// classes 08, 53, 57 and 58 (server state), and transaction conflicts.
     fn from(error: tokio_postgres::Error) -> Self {
         let text = error.as_db_error().map_or_else(|| error.to_string(), ToString::to_string);
         let passes = |state: &SqlState| {

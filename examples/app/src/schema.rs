@@ -1,9 +1,9 @@
-//! The tables, brought from any earlier version to today's when the program starts.
+//! Schema migrations, applied at startup.
 
 use crate::problem::Problem;
 use deadpool_postgres::Client;
 
-/// What leads from each version to the next. Only ever added to.
+/// SQL that upgrades each schema version to the next. Append only.
 const MIGRATIONS: [&str; 1] = ["CREATE TABLE notes (
     id TEXT PRIMARY KEY,
     title TEXT NOT NULL,
@@ -13,12 +13,13 @@ const MIGRATIONS: [&str; 1] = ["CREATE TABLE notes (
     updated BIGINT NOT NULL
 )"];
 
-/// Applies what is missing, all of it or nothing. Several programs may try at once: the others wait, and find it done.
+/// Applies all pending migrations in one transaction. Safe to run from several processes at once:
+/// one migrates while the others wait.
 ///
 /// # Errors
-/// The database's.
+/// Fails if a database query fails.
 pub async fn migrate(database: &mut Client) -> Result<(), Problem> {
-    // Two that make a table at once may collide in PostgreSQL in spite of IF NOT EXISTS; the caller tries again.
+    // Concurrent `CREATE TABLE` can fail in PostgreSQL despite `IF NOT EXISTS`; the caller retries.
     database
         .batch_execute(
             "CREATE TABLE IF NOT EXISTS schema_version (id BIGINT PRIMARY KEY, version BIGINT NOT NULL)",
@@ -28,7 +29,7 @@ pub async fn migrate(database: &mut Client) -> Result<(), Problem> {
         .batch_execute("INSERT INTO schema_version (id, version) VALUES (1, 0) ON CONFLICT DO NOTHING")
         .await?;
     let transaction = database.transaction().await?;
-    // Writing the row locks it, or the file, until the end.
+    // The no-op update locks the row (in SQLite, the file) until the transaction ends.
     let rows = transaction
         .query_typed("UPDATE schema_version SET version = version WHERE id = 1 RETURNING version", &[])
         .await?;

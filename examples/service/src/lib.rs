@@ -1,9 +1,10 @@
-//! What an HTTP server behind a load balancer needs beside its own work: every answer names who gave it, a health
-//! page tells the balancer when to stay away, and SIGTERM ends the server without losing a request.
+//! Common support for an HTTP server behind a load balancer: a response header with the server's
+//! name, a health endpoint, and graceful shutdown on SIGTERM without losing requests.
 //!
-//! The order of the end: `/health` answers 503 and every answer says `Connection: close`, while requests are still
-//! served; after [`Service::drain`] the balancer has seen it and sends nothing more; then the listening socket closes,
-//! and what is under way gets ten more seconds. A second signal skips the waiting.
+//! During shutdown, `/health` first returns 503 and every response carries `Connection: close`,
+//! while requests are still served. After [`Service::drain`] the load balancer has stopped sending
+//! traffic, so the listener closes and requests in flight get ten more seconds. A second signal
+//! skips the drain period.
 
 use axum::Router;
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
@@ -20,41 +21,42 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-/// How long requests under way may go on after the listening socket has closed.
+/// Time that in-flight requests get to finish after the listener has closed.
 const LAST_REQUESTS: Duration = Duration::from_secs(10);
 
-/// Whether the server is about to end.
+/// Shared flag that is set when graceful shutdown begins.
 #[derive(Clone, Debug, Default)]
 pub struct Draining(Arc<AtomicBool>);
 
 impl Draining {
-    /// Whether it is.
+    /// Returns whether shutdown has begun.
     #[must_use]
     pub fn get(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-/// A server, and how it appears to those around it.
+/// Listen address, name and shutdown settings of an HTTP server.
 #[derive(Debug)]
 pub struct Service {
-    /// Where it listens.
+    /// Listen address, as `HOST:PORT`.
     pub listen: String,
-    /// Its name, like `app1`.
+    /// Name of this instance, such as `app1`.
     pub name: String,
-    /// The header of every answer that has the name.
+    /// Header that carries the instance name in every response.
     pub header: HeaderName,
-    /// How long the health page says no before the end. Longer than the balancer needs to see it.
+    /// How long `/health` returns 503 before the listener closes. Must exceed the load balancer's
+    /// detection time.
     pub drain: Duration,
-    /// Whether the end has begun.
+    /// Set when shutdown begins.
     pub draining: Draining,
 }
 
 impl Service {
-    /// Serves these routes and `/health`, until SIGTERM or SIGINT and what follows.
+    /// Serves `routes` and `/health` until SIGTERM or SIGINT, then shuts down gracefully.
     ///
     /// # Errors
-    /// That it cannot listen there.
+    /// Fails if the listen address cannot be bound.
     pub async fn run(self, routes: Router) -> io::Result<()> {
         let name = HeaderValue::from_str(&self.name).map_err(io::Error::other)?;
         let (header, draining) = (self.header, self.draining.clone());
@@ -75,9 +77,10 @@ impl Service {
             io::Error::new(error.kind(), format!("cannot listen on {}: {error}", self.listen))
         })?;
         eprintln!("{} on http://{}/", self.name, listener.local_addr()?);
-        // Head and body are written apart; the second must not wait for the first's acknowledgement.
+        // Disable Nagle's algorithm: headers and body are separate writes, and the body must not
+        // wait for an ACK.
         let listener = listener.tap_io(|stream| {
-            let _ = stream.set_nodelay(true); // without it answers are only slower
+            let _ = stream.set_nodelay(true); // failure only adds latency
         });
 
         let (mut terminate, mut interrupt) =
@@ -86,9 +89,9 @@ impl Service {
         let end = async move {
             tokio::select! { _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
             self.draining.0.store(true, Ordering::Relaxed);
-            // Told again, it ends at once.
+            // A second signal ends the drain period early.
             tokio::select! { () = sleep(self.drain) => {}, _ = terminate.recv() => {}, _ = interrupt.recv() => {} }
-            let _ = closing.send(()); // nobody waits for it once the server has ended by itself
+            let _ = closing.send(()); // the receiver is gone if the server has already stopped
         };
         let patience = async move {
             match closed.await {

@@ -11,16 +11,16 @@ use hyper_util::rt::{TokioExecutor, TokioTimer};
 use std::time::Duration;
 use tokio::time::timeout;
 
-/// How long a connection may take.
+/// Timeout for connecting to the application tier.
 const CONNECT_LIMIT: Duration = Duration::from_secs(2);
-/// How long the answer may take. More than the application gives itself.
+/// Response timeout, longer than the application's own request timeout.
 const ANSWER_LIMIT: Duration = Duration::from_secs(12);
-/// How long a connection is kept unused. Less than the balancer keeps it (`timeout http-keep-alive`).
+/// Idle timeout of pooled connections, shorter than the load balancer's `timeout http-keep-alive`.
 const IDLE_LIMIT: Duration = Duration::from_secs(5);
-/// How many unused connections are kept.
+/// Maximum number of idle pooled connections.
 const IDLE_CONNECTIONS: usize = 64;
 
-/// What concerns one connection only (RFC 9110, section 7.6.1).
+/// Hop-by-hop headers, which must not be forwarded (RFC 9110, section 7.6.1).
 const HOP_BY_HOP: [HeaderName; 6] = [
     header::CONNECTION,
     HeaderName::from_static("keep-alive"),
@@ -30,7 +30,7 @@ const HOP_BY_HOP: [HeaderName; 6] = [
     header::UPGRADE,
 ];
 
-/// The way to one address, which answers for the application tier.
+/// HTTP client that forwards requests to the application tier's address.
 #[derive(Clone, Debug)]
 pub struct Forward {
     address: String,
@@ -38,7 +38,7 @@ pub struct Forward {
 }
 
 impl Forward {
-    /// To this address, as `HOST:PORT`.
+    /// Creates a client for `address`, given as `HOST:PORT`.
     pub fn new(address: String) -> Self {
         let mut connector = HttpConnector::new();
         connector.set_connect_timeout(Some(CONNECT_LIMIT));
@@ -51,7 +51,8 @@ impl Forward {
         Self { address, client }
     }
 
-    /// Asks there what was asked here. What identifies the visitor and the request passes through.
+    /// Forwards a request and returns the response. End-to-end headers, such as client and request
+    /// IDs, are preserved.
     pub async fn ask(&self, mut request: Request) -> Response {
         let path = request.uri().path_and_query().cloned();
         let Some(target) = self.target(path) else {
@@ -90,7 +91,7 @@ impl Forward {
     }
 }
 
-/// Removes what concerns the connection, also what `Connection` names.
+/// Removes the hop-by-hop headers, including those listed in `Connection`.
 fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let named: Vec<HeaderName> = headers
         .get_all(header::CONNECTION)
@@ -104,7 +105,7 @@ fn remove_hop_by_hop(headers: &mut HeaderMap) {
     }
 }
 
-/// An error in the application's own form.
+/// Builds an error response in the application tier's JSON format.
 fn problem(status: StatusCode, code: &str, message: &str) -> Response {
     let body = format!(r#"{{"error":{{"code":"{code}","message":"{message}"}}}}"#);
     let mut response = (status, [(header::CONTENT_TYPE, "application/json")], body).into_response();

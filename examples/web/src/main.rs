@@ -1,7 +1,8 @@
-//! The web tier: a page of static files, and `/api`, which is asked of the application tier.
+//! The web tier: serves static files and forwards `/api` to the application tier.
 //!
-//! Files come with `Last-Modified`, ranges, types, and compressed where a `.gz` lies beside them. What the page asks
-//! for under `/api` goes to one address, which is a load balancer's: it knows which application servers are well.
+//! Files are served with `Last-Modified`, content types and range support, and precompressed if a
+//! `.gz` file exists next to them. API requests go to a single address, that of the load balancer,
+//! which tracks the healthy application servers.
 
 mod forward;
 
@@ -81,7 +82,8 @@ async fn main() -> ExitCode {
 }
 
 fn routes(name: String, site: PathBuf, forward: Forward) -> Router {
-    // A browser asks each time whether its copy is still good, and is mostly told so in a few bytes.
+    // `no-cache` makes browsers revalidate on every use, which usually costs only a small 304
+    // response.
     let fresh = |mut response: Response| {
         let revalidate = HeaderValue::from_static("no-cache");
         response.headers_mut().insert(header::CACHE_CONTROL, revalidate);

@@ -1,4 +1,4 @@
-//! The real program from outside: its files, and what it forwards.
+//! Black-box tests of the web tier: static files and API forwarding.
 #![allow(clippy::unwrap_used)]
 
 use lb_harness::{Answer, Launch, Proxy, Script, Server, ask, loopback};

@@ -1,4 +1,4 @@
-//! The databases under the program.
+//! Database servers for the application under test.
 
 use lb_harness::{Launch, Proxy, loopback, skip};
 use nix::unistd::{Uid, User, chown};
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 pub const PASSWORD: &str = "a password";
 
-/// The example's own database.
+/// A running `lb-example-db` process.
 pub struct Example {
     pub program: Proxy,
     pub addr: SocketAddr,
@@ -18,7 +18,8 @@ pub struct Example {
 }
 
 impl Example {
-    /// Nothing when it was not built: tests of the whole workspace build it.
+    /// Starts the database, or returns `None` if its binary is not built (`cargo test --workspace`
+    /// builds it).
     pub fn start() -> Option<Self> {
         let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
         let program = Self::launch(addr, folder.path())?;
@@ -45,7 +46,7 @@ impl Example {
     }
 }
 
-/// Debian's PostgreSQL, with a data folder of its own.
+/// A Debian PostgreSQL server with a temporary data directory.
 pub struct PostgreSql {
     server: Child,
     pub addr: SocketAddr,
@@ -53,7 +54,7 @@ pub struct PostgreSql {
 }
 
 impl PostgreSql {
-    /// Nothing when it is not installed.
+    /// Starts the server, or returns `None` if PostgreSQL is not installed.
     pub fn start() -> Option<Self> {
         let Some(programs) = programs() else {
             skip::missing_tool("not installed: postgres (apt-get install postgresql)");
@@ -62,7 +63,7 @@ impl PostgreSql {
         let (folder, addr) = (tempfile::tempdir().unwrap(), loopback::free_port().unwrap());
         let (data, word) = (folder.path().join("data"), folder.path().join("word"));
         std::fs::write(&word, PASSWORD).unwrap();
-        // PostgreSQL refuses to run as root; its package makes a user for it.
+        // PostgreSQL refuses to run as root, so use the `postgres` user that its package creates.
         let user = Uid::effective().is_root().then(|| User::from_name("postgres").unwrap().unwrap());
         let as_user = |program: &str| {
             let mut command = Command::new(programs.join(program));
@@ -96,7 +97,7 @@ impl PostgreSql {
         Some(Self { server, addr, _folder: folder })
     }
 
-    /// Its first database is named `postgres`.
+    /// Returns the URL of the default `postgres` database.
     pub fn url(&self) -> String {
         format!("postgresql://app@{}/postgres", self.addr)
     }
@@ -111,7 +112,8 @@ impl Drop for PostgreSql {
     }
 }
 
-/// The folder of the newest version: Debian does not have it in `PATH`.
+/// Returns the `bin` directory of the newest installed PostgreSQL, which Debian does not put in
+/// `PATH`.
 fn programs() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
     let folders = versions.filter_map(|entry| Some(entry.ok()?.path().join("bin")));

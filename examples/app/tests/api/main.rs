@@ -1,4 +1,5 @@
-//! The real program from outside, over the example's database and over Debian's PostgreSQL.
+//! Black-box tests of the application binary, against the example database and against Debian's
+//! PostgreSQL.
 #![allow(clippy::unwrap_used)]
 
 mod database;
@@ -12,7 +13,7 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A running program.
+/// A running `lb-example-app` process.
 struct App {
     program: Proxy,
     addr: SocketAddr,

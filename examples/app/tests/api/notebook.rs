@@ -1,4 +1,4 @@
-//! The notebook, the same over both databases.
+//! Runs the same API scenario against the example database and PostgreSQL.
 
 use crate::database::{Example, PostgreSql};
 use crate::{App, json};
@@ -20,7 +20,7 @@ fn the_notebook_works_over_postgresql() {
 }
 
 fn notebook(url: &str) {
-    // Two programs make the tables at the same time.
+    // Two instances run the migrations concurrently.
     let apps = [App::start(url, &["--name", "one"]), App::start(url, &["--name", "two"])];
     apps.iter().for_each(App::wait_until_ready);
     let [one, two] = &apps;

@@ -1,4 +1,4 @@
-//! The program when its database goes, and when it is to go itself.
+//! Behaviour during a database outage and during graceful shutdown.
 
 use crate::database::Example;
 use crate::{App, LIMIT, json};
