@@ -1,4 +1,4 @@
-//! Who may connect: one user, by SCRAM-SHA-256 (RFC 7677).
+//! Authentication of the single user with SCRAM-SHA-256 (RFC 7677).
 
 use async_trait::async_trait;
 use pgwire::api::auth::sasl::SASLAuthStartupHandler;
@@ -8,12 +8,13 @@ use pgwire::error::PgWireResult;
 use std::fmt;
 use std::sync::Arc;
 
-/// The user, and the password as SCRAM keeps it: hashed.
+/// The user name and the salted SCRAM password hash.
 #[derive(Clone)]
 pub struct Account {
     user: Arc<str>,
     password: Password,
-    /// What a user without an account is compared with. It takes as long, and tells nothing.
+    /// Random hash used for unknown users, so that neither timing nor the error reveals whether a
+    /// user exists.
     nobody: Password,
 }
 
@@ -24,10 +25,10 @@ impl fmt::Debug for Account {
 }
 
 impl Account {
-    /// The only account.
+    /// Creates the account with a random salt.
     ///
     /// # Errors
-    /// That the system has no random numbers.
+    /// Fails if the system's random number generator is unavailable.
     pub fn new(user: &str, password: &str) -> Result<Self, getrandom::Error> {
         let (mut salt, mut nobody) = ([0; 16], [0; 32]);
         getrandom::fill(&mut salt)?;
@@ -40,7 +41,7 @@ impl Account {
         })
     }
 
-    /// What leads one connection through its start.
+    /// Returns the handler for one connection's startup and authentication phase.
     pub fn startup(&self) -> SASLAuthStartupHandler<DefaultServerParameterProvider> {
         let mut parameters = DefaultServerParameterProvider::default();
         parameters.is_superuser = false;

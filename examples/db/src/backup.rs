@@ -1,4 +1,4 @@
-//! Copies of the whole database, to a file and back, also while a server has it open. Both block.
+//! Online backup and restore of the whole database. Both operations block the calling thread.
 
 use rusqlite::backup::{Backup, StepResult};
 use rusqlite::{Connection, OpenFlags};
@@ -7,16 +7,16 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How long a copy waits for those who write.
+/// Maximum time that a backup or restore waits for writers to release the database.
 const WRITER_WAIT: Duration = Duration::from_secs(10);
-/// How long it sleeps in between.
+/// Interval between restore attempts while the database is locked.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Writes the database, as it is at one moment, to a file. An earlier backup of that name is replaced once the new one is
-/// whole.
+/// Writes a consistent snapshot of the database to `to`. An existing backup is replaced only once
+/// the new one is complete.
 ///
 /// # Errors
-/// Which file cannot be read or written, and why.
+/// Returns a message naming the file that could not be read or written, and the cause.
 pub fn take(database: &Path, to: &Path) -> Result<(), String> {
     let source = open(database, OpenFlags::SQLITE_OPEN_READ_WRITE)?;
     let fail = |error: &dyn std::fmt::Display| format!("cannot write {}: {error}", to.display());
@@ -32,10 +32,11 @@ pub fn take(database: &Path, to: &Path) -> Result<(), String> {
     written.map_err(|error| fail(&error))
 }
 
-/// Makes the database what a backup holds: for those who use it, all at once.
+/// Atomically replaces the contents of the database with a backup.
 ///
 /// # Errors
-/// That the backup is damaged or none; then nothing has changed. That the database cannot be written.
+/// Fails if the backup is missing or corrupt, in which case nothing is changed, or if the database
+/// cannot be written.
 pub fn restore(from: &Path, database: &Path) -> Result<(), String> {
     let source = open(from, OpenFlags::SQLITE_OPEN_READ_ONLY)?;
     let fail = |path: &Path, error: &dyn std::fmt::Display| format!("{}: {error}", path.display());
@@ -48,7 +49,7 @@ pub fn restore(from: &Path, database: &Path) -> Result<(), String> {
     let mut target = open(database, OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_CREATE)?;
     let copy = Backup::new(&source, &mut target).map_err(|error| fail(database, &error))?;
     let begin = Instant::now();
-    // One step is one transaction, with the database locked for writers.
+    // `step(-1)` copies everything in one transaction, which locks out writers.
     while copy.step(-1).map_err(|error| fail(database, &error))? != StepResult::Done {
         if begin.elapsed() > WRITER_WAIT {
             return Err(fail(database, &"somebody writes without a pause"));

@@ -1,4 +1,5 @@
-//! Cancellation: another connection names a running one by its number and its secret.
+//! Query cancellation: a separate connection identifies the target by its process ID and secret
+//! key.
 
 use async_trait::async_trait;
 use pgwire::api::cancel::CancelHandler;
@@ -9,14 +10,14 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The connections that can be cancelled.
+/// Registry of the connections whose statements can be cancelled.
 #[derive(Default)]
 pub struct Cancels {
     next: AtomicI32,
     running: Mutex<HashMap<i32, (i32, InterruptHandle)>>,
 }
 
-/// A connection's place among them, given up when dropped.
+/// A connection's entry in the cancellation registry, removed on drop.
 pub struct Ticket {
     cancels: Arc<Cancels>,
     number: i32,
@@ -24,10 +25,10 @@ pub struct Ticket {
 }
 
 impl Cancels {
-    /// Adds a connection.
+    /// Registers a connection under a new process ID and a random secret key.
     ///
     /// # Errors
-    /// That the system has no random numbers.
+    /// Fails if the system's random number generator is unavailable.
     pub fn register(self: &Arc<Self>, handle: InterruptHandle) -> Result<Ticket, getrandom::Error> {
         let number = self.next.fetch_add(1, Ordering::Relaxed).wrapping_add(1);
         let mut secret = [0; 4];
@@ -39,12 +40,12 @@ impl Cancels {
 }
 
 impl Ticket {
-    /// What the client is told to name.
+    /// Returns the process ID and secret key to send to the client in `BackendKeyData`.
     pub fn key(&self) -> (i32, SecretKey) {
         (self.number, SecretKey::I32(self.secret))
     }
 
-    /// Ends the connection's running statement.
+    /// Interrupts the connection's running statement.
     pub fn interrupt(&self) {
         if let Some((_, handle)) =
             self.cancels.running.lock().unwrap_or_else(PoisonError::into_inner).get(&self.number)

@@ -1,17 +1,17 @@
-//! A bound on the size of a message, below the codec: `pgwire` would buffer up to a gigabyte.
+//! Message size limit, enforced below the codec because `pgwire` would buffer up to a gigabyte.
 
 use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// The largest message that a client may send, in bytes.
+/// Maximum size of a client message, in bytes.
 const MESSAGE_LIMIT: usize = 2 << 20;
 
-/// A stream that gives at most two megabytes until it is [allowed](Self::allow) to give more.
+/// A stream that yields at most 2 MiB until its limit is [reset](Self::allow).
 ///
-/// The codec reads on only while the message in its buffer is incomplete. So what it has read since the last complete one
-/// is part of one message.
+/// The codec only reads while the message in its buffer is incomplete, so all bytes read since the
+/// last complete message belong to a single message.
 #[derive(Debug)]
 pub struct Limited<S> {
     stream: S,
@@ -19,12 +19,12 @@ pub struct Limited<S> {
 }
 
 impl<S> Limited<S> {
-    /// Around this stream.
+    /// Wraps `stream`.
     pub fn new(stream: S) -> Self {
         Self { stream, left: MESSAGE_LIMIT }
     }
 
-    /// Another message begins.
+    /// Resets the read limit for the next message.
     pub fn allow(&mut self) {
         self.left = MESSAGE_LIMIT;
     }

@@ -1,9 +1,14 @@
-//! A database for trying lb and for tests, where no PostgreSQL is installed; in production use PostgreSQL itself.
+//! A database for trying and testing lb where PostgreSQL is not installed. Use PostgreSQL itself in
+//! production.
 //!
-//! It speaks PostgreSQL's wire protocol, version 3, over an embedded SQLite file, and keeps PostgreSQL's rules on transactions.
-//! `psql`, `pg_isready`, drivers and `option pgsql-check` of a load balancer work with it. The SQL is SQLite's; what is
-//! refused, is refused with PostgreSQL's codes. One account, SCRAM-SHA-256, no encryption: for loopback and private
-//! networks. The password comes from the environment, where other users cannot read it.
+//! It implements version 3 of PostgreSQL's wire protocol on top of an embedded SQLite file, with
+//! PostgreSQL's transaction semantics. `psql`, `pg_isready`, drivers and a load balancer's
+//! `option pgsql-check` work with it. The SQL dialect is SQLite's; errors carry PostgreSQL's
+//! SQLSTATE codes.
+//!
+//! There is one account, authenticated with SCRAM-SHA-256, and no encryption, so use it only on
+//! loopback and private networks. The password is read from the environment, where other users
+//! cannot see it.
 
 mod auth;
 mod backup;
@@ -40,14 +45,14 @@ struct Options {
     file: PathBuf,
     user: String,
     max_connections: usize,
-    /// The job to do in place of serving.
+    /// Backup or restore job to run instead of the server.
     copy: Option<Copy>,
 }
 
 enum Copy {
-    /// The database to this file.
+    /// Write the database to this file.
     Backup(PathBuf),
-    /// This file to the database.
+    /// Restore the database from this file.
     Restore(PathBuf),
 }
 
@@ -106,7 +111,7 @@ async fn main() -> ExitCode {
 async fn run(options: Options) -> Result<(), Box<dyn Error>> {
     let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
     let account = auth::Account::new(&options.user, &password)?;
-    // Opening it once shows now what is wrong with it, and finishes what a crash has left.
+    // Opening the file at startup reports errors early and runs crash recovery.
     let first = session::Session::open(&options.file)
         .map_err(|error| format!("cannot open {}: {error}", options.file.display()))?;
     let listener = TcpListener::bind(&options.listen)

@@ -1,4 +1,4 @@
-//! Connections: how many there may be, how each begins and ends, and how all end.
+//! Connection handling: the connection limit, startup, termination and graceful shutdown.
 
 use crate::auth::Account;
 use crate::cancel::{Cancels, Ticket};
@@ -25,29 +25,30 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tokio_util::codec::Framed;
 
-/// How long a client may take from connecting to its first query.
+/// Maximum time from accepting a connection until it is ready for its first query.
 const STARTUP_LIMIT: Duration = Duration::from_secs(10);
-/// How long a client may hold a transaction open without a word. It keeps all other writers waiting.
+/// Maximum idle time inside a transaction, which blocks all other writers.
 const IDLE_TRANSACTION_LIMIT: Duration = Duration::from_secs(10);
-/// How long open transactions may go on once the server is told to end.
+/// Time that open transactions get to finish after shutdown begins.
 const DRAIN_LIMIT: Duration = Duration::from_secs(5);
-/// How many connections beyond the limit are answered that they are too many. More wait to be accepted.
+/// Connections accepted beyond the limit only to be refused with "too many clients". Further ones
+/// wait in the listen backlog.
 const REFUSED_AT_ONCE: usize = 32;
 
-/// What the server is given.
+/// Server settings.
 #[derive(Debug)]
 pub struct Settings {
-    /// The database.
+    /// Path of the SQLite file.
     pub file: PathBuf,
-    /// Who may use it.
+    /// The only account that may connect.
     pub account: Account,
-    /// How many may, at once.
+    /// Maximum number of concurrent clients.
     pub max_connections: usize,
 }
 
 type Socket = Framed<Limited<TcpStream>, PgWireMessageServerCodec<Prepared>>;
 
-/// What all connections share.
+/// State shared by all connections.
 struct Server {
     settings: Settings,
     cancels: Arc<Cancels>,
@@ -55,7 +56,8 @@ struct Server {
     stopping: watch::Receiver<bool>,
 }
 
-/// Serves until `stopping` says so, and then until the last transaction has ended, or five seconds.
+/// Serves clients until `stopping` is set, then waits up to five seconds for open transactions to
+/// end.
 pub async fn serve(listener: TcpListener, settings: Settings, stopping: watch::Receiver<bool>) {
     let accepted = Arc::new(Semaphore::new(settings.max_connections + REFUSED_AT_ONCE));
     let places = Arc::new(Semaphore::new(settings.max_connections));
@@ -75,12 +77,13 @@ pub async fn serve(listener: TcpListener, settings: Settings, stopping: watch::R
                 Ok((stream, _)) => {
                     let server = Arc::clone(&server);
                     connections.spawn(async move {
-                        // An error is the client's going away; it has been told what could be told.
+                        // An error means that the client disconnected, so there is nothing left to
+                        // send.
                         let _ = server.connection(stream).await;
                         drop(place);
                     });
                 }
-                // Out of descriptors: some connection will end.
+                // Probably out of file descriptors: wait for a connection to close.
                 Err(_) => sleep(Duration::from_millis(50)).await,
             },
         }
@@ -102,7 +105,8 @@ impl Server {
         connection.run(&mut socket, self.stopping.clone()).await
     }
 
-    /// Leads the client to its first query: no encryption, a place, its password.
+    /// Runs the startup phase: declines encryption, reserves a connection slot and authenticates
+    /// the client.
     async fn start(&self, socket: &mut Socket) -> io::Result<Option<Connected>> {
         let mut connection = None;
         let startup = Arc::new(self.settings.account.startup());
@@ -155,7 +159,7 @@ impl Server {
         }
     }
 
-    /// A place and a session, if there is one.
+    /// Reserves a connection slot, if one is free, and opens a session.
     async fn admit(&self) -> Result<Connected, PgWireError> {
         let place = Arc::clone(&self.places).try_acquire_owned();
         let place = place.map_err(|_| fatal("53300", "sorry, too many clients already"))?;
@@ -174,7 +178,7 @@ impl Server {
     }
 }
 
-/// A client that has a place and a session.
+/// An admitted client, holding a connection slot and a session.
 struct Connected {
     queries: Queries,
     ticket: Ticket,
@@ -183,7 +187,7 @@ struct Connected {
 }
 
 impl Drop for Connected {
-    /// A statement that still runs has nobody left who waits for it.
+    /// Interrupts any running statement, because no client is left to receive its result.
     fn drop(&mut self) {
         self.ticket.interrupt();
     }
@@ -192,7 +196,8 @@ impl Drop for Connected {
 impl Connected {
     async fn run(&self, socket: &mut Socket, mut stopping: watch::Receiver<bool>) -> io::Result<()> {
         let queries = Arc::new(self.queries.clone());
-        // Whether the client is between its Parse and its Sync, where it waits for an answer.
+        // True between the client's `Parse` and `Sync` messages, while it is waiting for a
+        // response.
         let mut asking = false;
         loop {
             let in_transaction = self.queries.in_transaction();
@@ -239,12 +244,12 @@ impl Connected {
     }
 }
 
-/// Ends when the server is told to end, or when nobody is left who could tell it.
+/// Resolves when shutdown is requested or the channel's sender is dropped.
 async fn stopped(stopping: &mut watch::Receiver<bool>) {
     let _ = stopping.wait_for(|stopping| *stopping).await;
 }
 
-/// The client's next message. Once one is complete, the next one may be as large again.
+/// Reads the client's next message, resetting the message size limit first.
 async fn next(socket: &mut Socket) -> Option<Result<PgWireFrontendMessage, PgWireError>> {
     socket.get_mut().allow();
     let message = socket.next().await;
@@ -258,7 +263,7 @@ async fn next(socket: &mut Socket) -> Option<Result<PgWireFrontendMessage, PgWir
     })
 }
 
-/// The last words to a client.
+/// Sends `error` to the client as `FATAL` and closes the connection.
 async fn farewell(socket: &mut Socket, error: PgWireError) -> io::Result<()> {
     let mut info = ErrorInfo::from(error);
     "FATAL".clone_into(&mut info.severity);

@@ -1,4 +1,4 @@
-//! One client's view of the database: its SQLite connection, its transaction, its limits. Every call blocks.
+//! Per-client session: SQLite connection, transaction state and limits. Every call blocks.
 
 use crate::sqlstate::{error, from_sqlite};
 use crate::statement::{self, Kind};
@@ -15,78 +15,79 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// How long a writer waits for another one.
+/// Maximum time that a writer waits for the write lock.
 const WRITER_WAIT: Duration = Duration::from_secs(5);
-/// How long one statement may run.
+/// Maximum run time of one statement.
 const STATEMENT_LIMIT: Duration = Duration::from_secs(30);
-/// The largest value, in bytes.
+/// Maximum size of a value, in bytes.
 const VALUE_LIMIT: i32 = 1 << 20;
-/// The largest result, in bytes.
+/// Maximum size of a result set, in bytes.
 const RESULT_LIMIT: usize = 8 << 20;
-/// After how many steps of SQLite's the time is looked at.
+/// Number of SQLite VM instructions between checks of the statement deadline.
 const STEPS: i32 = 10_000;
 
-/// A statement that SQLite has understood.
+/// A statement that SQLite has parsed successfully.
 #[derive(Clone, Debug)]
 pub struct Prepared {
-    /// Its text.
     pub sql: Arc<str>,
-    /// What it does.
     pub kind: Kind,
-    /// What it returns.
+    /// Columns of the result set.
     pub columns: Vec<Column>,
-    /// How many parameters it takes.
+    /// Number of bind parameters.
     pub parameters: usize,
 }
 
-/// What a statement did.
+/// Result of executing a statement.
 #[derive(Debug)]
 pub enum Outcome {
-    /// It returned rows; the word begins its completion.
+    /// The command tag, the row description and the returned rows.
     Rows(&'static str, Arc<Vec<FieldInfo>>, Vec<DataRow>),
-    /// It changed this many rows.
+    /// The command tag and the number of affected rows.
     Changed(&'static str, usize),
-    /// It did something that has no number.
+    /// The command tag of a statement that has no row count.
     Done(&'static str),
-    /// A transaction is open now.
+    /// A transaction was opened.
     Begun,
-    /// No transaction is open now.
+    /// The transaction ended with this command tag.
     Ended(&'static str),
-    /// There was nothing to do.
+    /// The statement was empty.
     Nothing,
 }
 
-/// The transaction that a client is in, by PostgreSQL's rules.
+/// A session's transaction state, following PostgreSQL's semantics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Transaction {
-    /// None: each statement sees what is committed by then.
+    /// No transaction: each statement sees the latest committed data.
     None,
-    /// That of one message, or of all up to `Sync`. It begins with the first statement that changes something.
+    /// A transaction that spans one query message, or all messages up to `Sync`. It starts at the
+    /// first statement that writes.
     Implicit,
-    /// The client's own, after `BEGIN`.
+    /// An explicit transaction, opened with `BEGIN`.
     Open,
-    /// The client's own after an error: all is undone, and only its end is accepted.
+    /// An explicit transaction after an error: already rolled back, and accepting only `COMMIT` or
+    /// `ROLLBACK`.
     Failed,
 }
 
-/// One client's connection to the file.
+/// One client's connection to the SQLite file.
 #[derive(Debug)]
 pub struct Session {
     database: Connection,
     transaction: Transaction,
-    /// When the running statement must end, in milliseconds since `start`.
+    /// Deadline of the running statement, in milliseconds since `start`.
     deadline: Arc<AtomicU64>,
     start: Instant,
 }
 
 impl Session {
-    /// Opens the file, or makes it.
+    /// Opens the database file, creating it if necessary.
     ///
     /// # Errors
-    /// What SQLite says.
+    /// Returns SQLite's error.
     pub fn open(file: &Path) -> rusqlite::Result<Self> {
         let database = Connection::open(file)?;
-        // The journal is written and synced before a commit is acknowledged: it survives the process and the machine.
+        // Sync the WAL before acknowledging a commit, so that the commit survives a process or
+        // machine crash.
         database.pragma_update(None, "journal_mode", "WAL")?;
         database.pragma_update(None, "synchronous", "FULL")?;
         database.pragma_update(None, "foreign_keys", true)?;
@@ -100,26 +101,28 @@ impl Session {
         Ok(Self { database, transaction: Transaction::None, deadline, start })
     }
 
-    /// Moves the journal into the file and removes it, if no other connection is left.
+    /// Checkpoints the WAL and closes the connection. SQLite removes the WAL if no other connection
+    /// is left.
     ///
     /// # Errors
-    /// What SQLite says. Nothing is lost then: the next start reads the journal.
+    /// Returns SQLite's error. No data is lost: the next start replays the WAL.
     pub fn close(self) -> rusqlite::Result<()> {
         self.database.query_row("PRAGMA wal_checkpoint(TRUNCATE)", (), |_| Ok(()))?;
         self.database.close().map_err(|(_, error)| error)
     }
 
-    /// What ends the running statement from another thread.
+    /// Returns a handle that interrupts the running statement from another thread.
     pub fn interrupt_handle(&self) -> InterruptHandle {
         self.database.get_interrupt_handle()
     }
 
-    /// The client's transaction.
+    /// Returns the transaction state.
     pub fn transaction(&self) -> Transaction {
         self.transaction
     }
 
-    /// Something has failed: what the transaction has done is undone at once, so that nobody waits for its locks.
+    /// Aborts the transaction after an error. Rolls back immediately, so that other sessions do not
+    /// wait for its locks.
     pub fn fail(&mut self) {
         self.roll_back();
         self.transaction = match self.transaction {
@@ -128,10 +131,10 @@ impl Session {
         };
     }
 
-    /// The message, or all up to `Sync`, has ended, and the transaction that it was with it.
+    /// Commits the implicit transaction, if any, at the end of a query message or at `Sync`.
     ///
     /// # Errors
-    /// That it could not be committed. Nothing of it is kept then.
+    /// Fails if the commit fails, in which case the transaction is rolled back.
     pub fn finish(&mut self) -> PgWireResult<()> {
         if self.transaction == Transaction::Implicit { self.commit() } else { Ok(()) }
     }
@@ -145,17 +148,19 @@ impl Session {
         done
     }
 
-    /// SQLite may have rolled back by itself, after a full disk or an interrupted change for two.
+    /// Rolls back, unless SQLite has already done so, for example after a full disk or an
+    /// interrupted write.
     fn roll_back(&self) {
         if !self.database.is_autocommit() {
-            let _ = self.database.execute("ROLLBACK", ()); // what is not committed is gone with the connection
+            let _ = self.database.execute("ROLLBACK", ()); // on failure, closing the connection discards uncommitted changes
         }
     }
 
-    /// Reads one statement without running it.
+    /// Parses one statement without running it.
     ///
     /// # Errors
-    /// 42601 for a fault in its text or more than one statement, 0A000 for what this server does not do.
+    /// SQLSTATE 42601 for a syntax error or multiple statements, 0A000 for an unsupported
+    /// statement.
     pub fn prepare(&mut self, sql: &str) -> PgWireResult<Prepared> {
         let parts = statement::split(sql);
         let sql = match *parts {
@@ -177,7 +182,7 @@ impl Session {
     /// Runs a prepared statement.
     ///
     /// # Errors
-    /// What SQLite says, and 54000 for a result that is too large.
+    /// Returns SQLite's error, or SQLSTATE 54000 if the result is too large.
     pub fn execute(
         &mut self,
         prepared: &Prepared,
@@ -188,8 +193,8 @@ impl Session {
         self.run(prepared.kind, &prepared.sql, values, Some((&prepared.columns, format)))
     }
 
-    /// Runs a text of one or more statements, up to the first that fails. What it does outside of the client's own
-    /// transactions is one.
+    /// Runs the statements in `sql`, stopping at the first error. Statements outside an explicit
+    /// transaction share one implicit transaction.
     pub fn execute_all(&mut self, sql: &str) -> Vec<PgWireResult<Outcome>> {
         let mut outcomes = Vec::new();
         for part in statement::split(sql) {
@@ -205,14 +210,15 @@ impl Session {
             }
         }
         if let Err(error) = self.finish() {
-            // The last statement is the one that PostgreSQL answers after the commit.
+            // PostgreSQL commits before it responds to the last statement, so a commit error
+            // replaces that result.
             outcomes.pop();
             outcomes.push(Err(error));
         }
         outcomes
     }
 
-    /// In a failed transaction only its end is accepted.
+    /// Rejects every statement except `COMMIT` and `ROLLBACK` while the transaction is aborted.
     fn refuse_if_failed(&self, kind: Kind) -> PgWireResult<()> {
         if self.transaction == Transaction::Failed
             && !matches!(kind, Kind::Commit | Kind::Rollback | Kind::Empty)
@@ -243,10 +249,11 @@ impl Session {
             }
             Kind::Begin { read_only } => {
                 if self.transaction == Transaction::None {
-                    // A transaction that will write takes the lock first: it waits for others, and never fails for them.
+                    // Take the write lock up front, so that the transaction waits for other writers
+                    // instead of failing on a conflict later.
                     self.statement(if read_only { "BEGIN DEFERRED" } else { "BEGIN IMMEDIATE" })?;
                 }
-                // What came before in the same message belongs to it.
+                // Earlier statements of the same message become part of the explicit transaction.
                 if self.transaction != Transaction::Open {
                     self.transaction = Transaction::Open;
                     self.set_read_only(read_only)?;
@@ -271,7 +278,8 @@ impl Session {
         }
     }
 
-    /// A transaction for the rest of the message, if there is none.
+    /// Starts an implicit transaction for the rest of the message, unless a transaction is already
+    /// open.
     fn begin_implicitly(&mut self) -> PgWireResult<()> {
         if self.transaction == Transaction::None {
             self.statement("BEGIN IMMEDIATE")?;
@@ -306,7 +314,8 @@ impl Session {
             return Err(error("08P01", message));
         }
         for (at, value) in values.iter().enumerate() {
-            // SQLite numbers $1 by its first appearance.
+            // SQLite numbers `$n` parameters in order of first appearance, so look up the index by
+            // name.
             let place = statement.parameter_index(&format!("${}", at + 1)).map_err(sqlite)?;
             statement.raw_bind_parameter(place.unwrap_or(at + 1), value).map_err(sqlite)?;
         }

@@ -1,20 +1,20 @@
-//! Errors with the codes that PostgreSQL's clients know (its manual, appendix A, "PostgreSQL Error Codes").
+//! Errors with SQLSTATE codes (PostgreSQL manual, appendix A, "PostgreSQL Error Codes").
 
 use pgwire::error::{ErrorInfo, PgWireError};
 use rusqlite::ErrorCode;
 use rusqlite::ffi;
 
-/// An error that the connection survives.
+/// Builds an error of severity `ERROR`, which leaves the connection open.
 pub fn error(code: &str, message: impl Into<String>) -> PgWireError {
     PgWireError::UserError(Box::new(ErrorInfo::new("ERROR".to_owned(), code.to_owned(), message.into())))
 }
 
-/// An error that ends the connection.
+/// Builds an error of severity `FATAL`, which ends the connection.
 pub fn fatal(code: &str, message: impl Into<String>) -> PgWireError {
     PgWireError::UserError(Box::new(ErrorInfo::new("FATAL".to_owned(), code.to_owned(), message.into())))
 }
 
-/// What SQLite said, with its code and, for faults in the text, the place.
+/// Converts a SQLite error, adding the SQLSTATE and, for errors in the SQL text, the position.
 pub fn from_sqlite(failure: &rusqlite::Error) -> PgWireError {
     let (cause, message, offset) = match failure {
         rusqlite::Error::SqliteFailure(cause, message) => {
@@ -31,7 +31,8 @@ pub fn from_sqlite(failure: &rusqlite::Error) -> PgWireError {
     PgWireError::UserError(Box::new(info))
 }
 
-/// The code for a failure of SQLite's. Its general error is told apart by the message; there is nothing else.
+/// Maps a SQLite error to a SQLSTATE. Generic `SQLITE_ERROR` failures can only be distinguished by
+/// their message.
 fn code(cause: ffi::Error, message: &str) -> &'static str {
     match (cause.code, cause.extended_code) {
         (_, ffi::SQLITE_CONSTRAINT_UNIQUE | ffi::SQLITE_CONSTRAINT_PRIMARYKEY) => "23505",

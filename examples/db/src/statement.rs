@@ -1,9 +1,9 @@
-//! What a text of SQL consists of, as far as the server must know before SQLite sees it: where its statements end, and
-//! of which kind each is. Pure text; no database.
+//! Splits SQL text into statements and classifies them before they are passed to SQLite. Does not
+//! access the database.
 
 use std::ops::Range;
 
-/// What a statement does, and the word that its completion begins with.
+/// Class of a SQL statement, with its command tag where the class does not determine it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     /// Returns rows: `SELECT`, `VALUES`.
@@ -14,20 +14,21 @@ pub enum Kind {
     Define(&'static str),
     /// Opens a transaction.
     Begin {
-        /// `READ ONLY` was asked for.
+        /// Whether `READ ONLY` was specified.
         read_only: bool,
     },
-    /// Ends a transaction and keeps what it did.
+    /// Commits the transaction.
     Commit,
-    /// Ends a transaction and forgets it.
+    /// Rolls back the transaction.
     Rollback,
-    /// `SET`, of a parameter that changes nothing here.
+    /// `SET` of a parameter that this server accepts but ignores.
     Set,
-    /// Nothing between two semicolons.
+    /// An empty statement.
     Empty,
 }
 
-/// The statements of `sql`, without their semicolons. Semicolons in quotes and comments are text.
+/// Splits `sql` into statements at semicolons outside quotes and comments. The semicolons are
+/// dropped.
 pub fn split(sql: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut start = 0;
@@ -42,11 +43,11 @@ pub fn split(sql: &str) -> Vec<&str> {
     parts
 }
 
-/// Of which kind one statement is.
+/// Classifies one statement.
 ///
 /// # Errors
-/// The words that this server does not do. Only what is known is let through: `ATTACH`, `PRAGMA` and `VACUUM INTO` would
-/// reach other files.
+/// Returns the leading keywords of an unsupported statement. Only known statements are allowed,
+/// because `ATTACH`, `PRAGMA` and `VACUUM INTO` could access other files.
 pub fn kind(sql: &str) -> Result<Kind, String> {
     let words = top_words(sql);
     let word = |at: usize| words.get(at).map_or("", String::as_str);
@@ -86,7 +87,7 @@ pub fn kind(sql: &str) -> Result<Kind, String> {
     })
 }
 
-/// The words outside of parentheses and quotes, in capitals.
+/// Returns the words outside parentheses and quotes, in upper case.
 fn top_words(sql: &str) -> Vec<String> {
     let mut depth = 0_usize;
     let mut words = Vec::new();
@@ -103,8 +104,8 @@ fn top_words(sql: &str) -> Vec<String> {
     words
 }
 
-/// The tokens of `sql`, as SQLite sees them: words, quoted texts, and single characters. White space and comments are
-/// between them.
+/// Splits `sql` into tokens as SQLite does: words, quoted strings and single characters. Whitespace
+/// and comments are skipped.
 fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
     let bytes = sql.as_bytes();
     let mut at = 0;
@@ -120,7 +121,8 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
                     at += end.map_or(rest.len(), |end| end + 4);
                 }
                 [quote @ (b'\'' | b'"' | b'`'), ..] => {
-                    // A doubled quote is two quoted texts in a row here, which ends at the same place.
+                    // A doubled quote is lexed as two adjacent strings, which end at the same
+                    // position.
                     at += 1 + length_to(rest.get(1..)?, |byte| byte == quote) + 1;
                     at = at.min(bytes.len());
                     return Some(start..at);
@@ -139,12 +141,12 @@ fn tokens(sql: &str) -> impl Iterator<Item = Range<usize>> {
     })
 }
 
-/// Whether this can be in the middle of a word; any byte of a letter beyond ASCII can.
+/// Returns whether `byte` can be part of a word. All non-ASCII bytes can.
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || byte == b'_' || byte == b'$' || byte >= 0x80
 }
 
-/// How many bytes come before the first that `is_end`.
+/// Returns the number of bytes before the first one that satisfies `is_end`.
 fn length_to(bytes: &[u8], is_end: impl Fn(u8) -> bool) -> usize {
     bytes.iter().position(|&byte| is_end(byte)).unwrap_or(bytes.len())
 }

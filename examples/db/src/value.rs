@@ -1,4 +1,5 @@
-//! Values on their way between the two sides: parameters from the wire to SQLite, columns from SQLite to the wire.
+//! Value conversion: parameters from the wire format to SQLite, and result columns from SQLite to
+//! the wire format.
 
 use crate::sqlstate::error;
 use pgwire::api::Type;
@@ -7,16 +8,16 @@ use pgwire::api::results::{DataRowEncoder, FieldInfo};
 use pgwire::error::PgWireResult;
 use rusqlite::types::{Value, ValueRef};
 
-/// A column of a result: its name, and the type that it is sent as.
+/// Name and PostgreSQL type of a result column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
-    /// As the statement names it.
+    /// Column name as given by the statement.
     pub name: String,
-    /// From the declaration of the table; an expression is sent as text.
+    /// Type derived from the table's column declaration. Expressions are sent as text.
     pub kind: Type,
 }
 
-/// The type for a declaration, like `BIGINT` or `VARCHAR(20)`.
+/// Maps a column declaration such as `BIGINT` or `VARCHAR(20)` to a PostgreSQL type.
 pub fn declared(declaration: Option<&str>) -> Type {
     let declaration = declaration.unwrap_or_default().to_ascii_uppercase();
     match declaration.split('(').next().unwrap_or_default().trim() {
@@ -29,7 +30,7 @@ pub fn declared(declaration: Option<&str>) -> Type {
     }
 }
 
-/// The columns as the wire describes them, in the formats that the client asked for.
+/// Builds the row description for `columns`, in the formats that the client requested.
 pub fn fields(columns: &[Column], format: &Format) -> Vec<FieldInfo> {
     let field = |(at, column): (usize, &Column)| {
         FieldInfo::new(column.name.clone(), None, None, column.kind.clone(), format.format_for(at))
@@ -37,10 +38,11 @@ pub fn fields(columns: &[Column], format: &Format) -> Vec<FieldInfo> {
     columns.iter().enumerate().map(field).collect()
 }
 
-/// The parameters that the client bound.
+/// Converts the portal's bound parameters to SQLite values.
 ///
 /// # Errors
-/// 22P02 and the like for what does not fit its type; 0A000 for a type that SQLite has nothing for.
+/// SQLSTATE 22P02 or similar if a value is invalid for its type, 0A000 if the type has no SQLite
+/// equivalent.
 pub fn parameters<S: Clone>(portal: &Portal<S>) -> PgWireResult<Vec<Value>> {
     (0..portal.parameter_len())
         .map(|at| {
@@ -67,10 +69,11 @@ fn parameter<S: Clone>(portal: &Portal<S>, at: usize, kind: &Type) -> PgWireResu
     Ok(value.unwrap_or(Value::Null))
 }
 
-/// Adds one value to a row, as the type that was described to the client.
+/// Appends one value to a row, encoded as the type announced in the row description.
 ///
 /// # Errors
-/// 42804 or 22003 when the value is not of that type: SQLite's columns hold anything.
+/// SQLSTATE 42804 or 22003 if the value does not fit that type, which can happen because SQLite
+/// columns are dynamically typed.
 pub fn encode(row: &mut DataRowEncoder, column: &Column, value: ValueRef<'_>) -> PgWireResult<()> {
     let mismatch = || {
         error(

@@ -1,4 +1,5 @@
-//! The protocol's queries, as calls to the session. `pgwire` reads and writes the messages.
+//! Maps the simple and extended query protocols to session calls. `pgwire` encodes and decodes the
+//! messages.
 
 use crate::session::{Outcome, Prepared, Session, Transaction};
 use crate::sqlstate::error;
@@ -29,17 +30,17 @@ use std::collections::HashSet;
 use std::fmt::Debug;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How many statements, and how many portals, a connection may keep.
+/// Maximum number of named statements, and separately of named portals, per connection.
 const KEPT_LIMIT: usize = 64;
 
-/// What answers one client's queries.
+/// Query handler for one client connection.
 #[derive(Clone, Debug)]
 pub struct Queries {
     session: Arc<Mutex<Session>>,
     kept: Arc<Mutex<Kept>>,
 }
 
-/// The names of what the client had us keep.
+/// Names of the client's prepared statements and portals.
 #[derive(Debug, Default)]
 struct Kept {
     statements: HashSet<String>,
@@ -47,12 +48,11 @@ struct Kept {
 }
 
 impl Queries {
-    /// For this session.
     pub fn new(session: Session) -> Self {
         Self { session: Arc::new(Mutex::new(session)), kept: Arc::default() }
     }
 
-    /// Whether a transaction is open.
+    /// Returns whether a transaction is open.
     pub fn in_transaction(&self) -> bool {
         self.transaction() != Transaction::None
     }
@@ -61,7 +61,7 @@ impl Queries {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).transaction()
     }
 
-    /// The transaction's state, as `ReadyForQuery` tells the client.
+    /// Returns the transaction status to report in `ReadyForQuery`.
     fn status(&self) -> TransactionStatus {
         match self.transaction() {
             Transaction::None | Transaction::Implicit => TransactionStatus::Idle,
@@ -70,7 +70,7 @@ impl Queries {
         }
     }
 
-    /// Runs this on a thread that may block.
+    /// Calls `run` with the session on tokio's blocking thread pool.
     async fn blocking<T: Send + 'static>(
         &self,
         run: impl FnOnce(&mut Session) -> PgWireResult<T> + Send + 'static,
@@ -80,7 +80,7 @@ impl Queries {
         tokio::task::spawn_blocking(run).await.map_err(|panic| error("XX000", panic.to_string()))?
     }
 
-    /// Notes one more name, if there is room.
+    /// Registers a statement or portal name, failing if the per-connection limit is reached.
     fn keep(&self, names: fn(&mut Kept) -> &mut HashSet<String>, name: Option<&String>) -> PgWireResult<()> {
         let mut kept = self.kept.lock().unwrap_or_else(PoisonError::into_inner);
         let names = names(&mut kept);
@@ -96,7 +96,7 @@ impl Queries {
 }
 
 impl ErrorHandler for Queries {
-    /// A failure that the session has not seen, in the protocol, also fails the transaction.
+    /// Aborts the transaction on protocol-level errors too, which do not pass through the session.
     fn on_error<C: ClientInfo>(&self, _client: &C, _error: &mut PgWireError) {
         self.session.lock().unwrap_or_else(PoisonError::into_inner).fail();
     }
@@ -124,7 +124,8 @@ impl SimpleQueryHandler for Queries {
                 _ => client.feed(PgWireBackendMessage::EmptyQueryResponse(EmptyQueryResponse::new())).await?,
             }
         }
-        // pgwire would conclude the status from the answers, which do not show all.
+        // Set the status explicitly: `pgwire` would infer it from the responses, which do not
+        // reflect every transition.
         client.set_transaction_status(self.status());
         send_ready_for_query(client, self.status()).await
     }
@@ -182,7 +183,8 @@ impl ExtendedQueryHandler for Queries {
         let prepared = self.parse_sql(client, &message.query, &types).await?;
         let name = message.name.unwrap_or_else(|| DEFAULT_NAME.to_owned());
         client.portal_store().put_statement(Arc::new(StoredStatement::new(name, prepared, types)));
-        // Fed, not sent: with what follows it goes out in one piece, at the latest with the answer to Sync.
+        // Buffer instead of flushing, so that the responses go out in one write, at the latest on
+        // `Sync`.
         client.feed(PgWireBackendMessage::ParseComplete(ParseComplete::new())).await?;
         Ok(())
     }
@@ -224,7 +226,8 @@ impl ExtendedQueryHandler for Queries {
         let statement = statement.ok_or_else(|| PgWireError::StatementNotFound(name.to_owned()))?;
         let described = self.do_describe_statement(client, &statement).await?;
         if described.fields().is_empty() {
-            // With parameters but without columns, pgwire would describe a row of nothing.
+            // Send `NoData` here: for a statement with parameters but no columns, `pgwire` would
+            // send an empty row description.
             let kinds = described.parameters.iter().map(Type::oid).collect();
             let parameters = ParameterDescription::new(kinds);
             client.feed(PgWireBackendMessage::ParameterDescription(parameters)).await?;
@@ -257,7 +260,8 @@ impl ExtendedQueryHandler for Queries {
         Ok(())
     }
 
-    /// All since the last `Sync` was one transaction, unless the client has its own.
+    /// Commits the implicit transaction that spans all messages since the last `Sync`, unless an
+    /// explicit one is open.
     async fn on_sync<C>(&self, client: &mut C, _message: SyncMessage) -> PgWireResult<()>
     where
         C: ClientInfo + Sink<PgWireBackendMessage> + Unpin + Send + Sync,

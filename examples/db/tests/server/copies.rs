@@ -1,4 +1,5 @@
-//! Backups and restores beside a running server, and files of earlier versions.
+//! Backup and restore while the server is running, and compatibility with files from earlier
+//! versions.
 
 use crate::{Database, LIMIT, PASSWORD, connect, launch};
 use lb_harness::loopback;
@@ -28,7 +29,7 @@ async fn a_restore_brings_back_what_the_backup_holds_and_nothing_else() {
     assert_eq!(count().await, 2, "clients that are connected see it");
     assert_eq!(crate::code(&client.query("SELECT a FROM later", &[]).await.unwrap_err()), "42P01");
 
-    // What is no backup changes nothing.
+    // Restoring from an invalid or missing file changes nothing.
     std::fs::write(&file, "no database, but a text that is long enough to be taken for a header".repeat(20))
         .unwrap();
     for wrong in [file, database.folder.path().join("absent")] {

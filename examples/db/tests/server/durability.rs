@@ -1,4 +1,4 @@
-//! What was acknowledged is there after SIGKILL; what was not committed is not.
+//! Acknowledged commits survive SIGKILL; uncommitted writes do not.
 
 use crate::Database;
 use nix::sys::signal::Signal;
@@ -28,7 +28,7 @@ async fn what_was_acknowledged_survives_sigkill_in_mid_write() {
             let (next, acknowledged) = (Arc::clone(&next), Arc::clone(&acknowledged));
             writers.push(tokio::spawn(async move {
                 loop {
-                    // Two rows in one transaction: both or none.
+                    // Insert two rows per transaction to check atomicity.
                     let id = next.fetch_add(1, Ordering::Relaxed);
                     let write = async {
                         let transaction = client.transaction().await?;
@@ -61,7 +61,7 @@ async fn what_was_acknowledged_survives_sigkill_in_mid_write() {
             assert!(found.contains(&(id * 2)) && found.contains(&(id * 2 + 1)), "{id} is lost");
         }
         assert!(found.iter().all(|half| found.contains(&(half ^ 1))), "half a transaction");
-        // What was committed and not acknowledged any more: at most one of each writer, each round.
+        // At most one commit per writer and round can be durable but unacknowledged.
         assert!(found.len() / 2 <= acknowledged.len() + (round + 1) * WRITERS);
     }
 }

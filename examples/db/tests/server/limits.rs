@@ -1,4 +1,4 @@
-//! What one client may take: connections, time, sizes.
+//! Per-client limits on connections, time and sizes.
 
 use crate::{Database, code};
 use lb_harness::eventually;
@@ -22,14 +22,14 @@ async fn a_running_query_is_cancelled_by_its_key_only() {
     wrong.cancel_query(NoTls).await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert!(!query.is_finished());
-    // The query may not have begun when the first request to cancel it comes.
+    // Retry, because the first cancel request may arrive before the query has started.
     while !query.is_finished() {
         cancel.cancel_query(NoTls).await.unwrap();
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let (client, error) = query.await.unwrap();
     assert_eq!(code(&error), "57014");
-    // One more request to cancel may still be on its way.
+    // A late cancel request may still be in flight.
     while client.query("SELECT 1", &[]).await.is_err() {}
 }
 

@@ -1,4 +1,5 @@
-//! The real program from outside: a driver, `psql`, haproxy's check, signals.
+//! Black-box tests of the database binary with a driver, `psql`, HAProxy's health check and
+//! signals.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod copies;
@@ -16,10 +17,10 @@ use tempfile::TempDir;
 use tokio_postgres::{Client, Config, NoTls};
 
 const PASSWORD: &str = "a password";
-/// A process that was told to end has ended by then.
+/// Time allowed for the server process to exit.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// A running server, and the folder of its file.
+/// A running server and the directory that holds its database file.
 struct Database {
     program: Proxy,
     addr: SocketAddr,
@@ -32,7 +33,7 @@ impl Database {
         Self { program: launch(addr, folder.path(), options), addr, folder }
     }
 
-    /// Starts it again on the same address and file, once the one before has ended and listens no more.
+    /// Waits for the server to exit, then restarts it with the same address and file.
     fn start_again(&mut self) {
         self.program.wait(LIMIT).unwrap();
         self.program = launch(self.addr, self.folder.path(), &[]);
@@ -65,7 +66,7 @@ async fn connect(addr: SocketAddr, user: &str, password: &str) -> Result<Client,
     Ok(client)
 }
 
-/// The code of an error that the server has sent.
+/// Returns the SQLSTATE of a server error, or "none" for other errors.
 fn code(error: &tokio_postgres::Error) -> &str {
     error.code().map_or("none", tokio_postgres::error::SqlState::code)
 }

@@ -1,4 +1,5 @@
-//! Other programs against the server. Without them, each says so and is skipped.
+//! Tests with third-party clients. Each test is skipped, with a message, if its client is not
+//! installed.
 
 use crate::{Database, PASSWORD};
 use lb_harness::debian;

@@ -1,4 +1,4 @@
-//! What a driver sees: both protocols, types, transactions, errors.
+//! Behaviour seen by a driver: simple and extended query protocols, types, transactions and errors.
 
 use crate::{Database, code};
 use tokio_postgres::SimpleQueryMessage;

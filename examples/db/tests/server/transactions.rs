@@ -1,4 +1,5 @@
-//! PostgreSQL's rules on transactions, over the wire: what each message is answered, and what `ReadyForQuery` says.
+//! PostgreSQL's transaction semantics on the wire: the response to each message and the
+//! `ReadyForQuery` status.
 
 use crate::{Database, PASSWORD, code};
 use bytes::{BufMut as _, BytesMut};
@@ -45,7 +46,8 @@ async fn all_up_to_sync_is_one_transaction() {
     let client = database.connect().await;
     client.batch_execute("CREATE TABLE n (a BIGINT PRIMARY KEY)").await.unwrap();
     let mut raw = Raw::connect(database.addr).await;
-    // The letters: ParseComplete 1, BindComplete 2, CommandComplete C, ErrorResponse E, ReadyForQuery Z and its status.
+    // Message types: `1` `ParseComplete`, `2` `BindComplete`, `C` `CommandComplete`, `E`
+    // `ErrorResponse`, `Z` `ReadyForQuery` followed by its status.
     assert_eq!(raw.run(&["INSERT INTO n VALUES (1)", "INSERT INTO n VALUES (2)"]).await, "12C12CZI");
     assert_eq!(raw.run(&["INSERT INTO n VALUES (3)", "INSERT INTO n VALUES (1)"]).await, "12C12EZI");
     assert_eq!(
@@ -61,7 +63,7 @@ async fn all_up_to_sync_is_one_transaction() {
     assert_eq!(client.query("SELECT a FROM n", &[]).await.unwrap().len(), 2);
 }
 
-/// A client that says exactly what it is told to, which no driver does.
+/// A client that sends exact message sequences, which drivers do not allow.
 struct Raw(TcpStream);
 
 impl Raw {
@@ -100,7 +102,8 @@ impl Raw {
         (kind, body)
     }
 
-    /// Parse, Bind and Execute for each statement, and one Sync; the letters of the answers.
+    /// Sends `Parse`, `Bind` and `Execute` for each statement, then one `Sync`. Returns the type
+    /// bytes of the responses.
     async fn run(&mut self, statements: &[&str]) -> String {
         use postgres_protocol::message::frontend;
         let mut out = BytesMut::new();
