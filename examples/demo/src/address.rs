@@ -1,4 +1,4 @@
-//! Who listens where: the ports of `examples/haproxy.cfg`, or free ones where these are taken.
+//! Listen addresses: the ports of `examples/haproxy.cfg`, or free ports where those are in use.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
@@ -9,7 +9,7 @@ use std::str::FromStr;
 pub struct Network(u8, u8);
 
 impl Network {
-    /// Returns the virtual address that the three lb share.
+    /// Returns the VIP that the three lb nodes share.
     pub fn virtual_address(self) -> Ipv4Addr {
         self.host(100)
     }
@@ -30,17 +30,17 @@ impl FromStr for Network {
     }
 }
 
-/// On which address somebody listens.
+/// Host part of a listen address.
 #[derive(Clone, Copy)]
 enum On {
-    /// Where the balancer is: the virtual address, or that of the only one.
+    /// The VIP, or host 1 if there is a single load balancer.
     Balancer,
-    /// That of a node, and of all that there is one of.
+    /// The given host number. Host 1 also runs all services that are not per node.
     Node(u8),
 }
 use On::{Balancer, Node};
 
-/// The variables of `examples/haproxy.cfg`, and its ports.
+/// Address variables of `examples/haproxy.cfg`, with their default ports.
 const SITE: &[(&str, On, u16)] = &[
     ("SITE", Balancer, 8080),
     ("HTTPS", Balancer, 8443),
@@ -53,7 +53,8 @@ const SITE: &[(&str, On, u16)] = &[
     ("APP2", Node(1), 8092),
     ("DB1", Node(1), 8433),
 ];
-/// Those of three balancers: the statistics page that follows the leader, the other two's own pages, and where they listen for one another.
+/// Additional addresses for the three-node cluster: the statistics page on the VIP, the admin pages
+/// of nodes 2 and 3, and the peer links.
 const CLUSTER: &[(&str, On, u16)] = &[
     ("STATS", Balancer, 8404),
     ("ADMIN2", Node(2), 8404),
@@ -63,20 +64,20 @@ const CLUSTER: &[(&str, On, u16)] = &[
     ("LINK3", Node(3), 7001),
 ];
 
-/// Those of PostgreSQL with a standby.
+/// Additional addresses for PostgreSQL with a standby.
 const POSTGRES: &[(&str, On, u16)] =
     &[("DB2", Node(1), 8434), ("PAGE1", Node(1), 8435), ("PAGE2", Node(1), 8436), ("READS", Balancer, 8431)];
 
-/// An address that nobody listens on, for each variable.
+/// Picks a free address for each variable.
 ///
 /// # Errors
-/// That no port is free.
+/// Fails if no port is free.
 pub fn choose(
     network: Network,
     cluster: bool,
     postgres: bool,
 ) -> io::Result<Vec<(&'static str, SocketAddr)>> {
-    // All are held until all are chosen, so that none is chosen twice.
+    // Keep every listener open until all ports are chosen, so that none is picked twice.
     let hold = |&(name, on, port): &(&'static str, On, u16)| {
         let host = match on {
             Balancer if cluster => network.virtual_address(),

@@ -1,14 +1,15 @@
-//! The running demo's database to a file, and back: each kind of database does it itself.
+//! Backup and restore of the running demo's database, delegated to the database's own binary.
 
 use std::error::Error;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-/// Does this (`--backup` or `--restore`) with the database of the demo that runs in this folder.
+/// Runs `how` (`--backup` or `--restore`) on the database of the demo in `folder`.
 ///
 /// # Errors
-/// That none does, or that the database's program has failed; it has said why.
+/// Fails if no demo is running there, or if the database binary fails; that binary prints the
+/// cause.
 pub fn copy(folder: &Path, how: &str, file: &Path) -> Result<(), Box<dyn Error>> {
     let file = std::path::absolute(file)?;
     let read = |name: &str| {

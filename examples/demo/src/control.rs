@@ -1,4 +1,5 @@
-//! The running demo's ear: a socket in its folder, on which another `run` asks it to end a tier.
+//! Control socket in the data directory, through which a second `run` invocation stops or kills a
+//! tier.
 
 use crate::tier::Tier;
 use nix::sys::signal::Signal;
@@ -10,35 +11,35 @@ use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// The socket, in the data folder.
+/// File name of the control socket in the data directory.
 const SOCKET: &str = "control.sock";
-/// How long either side waits for the other.
+/// Read and write timeout on the control socket.
 const LIMIT: Duration = Duration::from_secs(2);
 /// Prefix of the response to a request that failed.
 const FAILED: &str = "failed: ";
-/// The longest request, in bytes.
+/// Maximum size of a request, in bytes.
 const REQUEST_LIMIT: u64 = 100;
 
-/// The socket, removed when dropped.
+/// The listening control socket, whose file is removed on drop.
 #[derive(Debug)]
 pub struct Control(UnixListener);
 
 impl Control {
-    /// Opens it in the current folder.
+    /// Binds the control socket in the current directory.
     ///
     /// # Errors
-    /// That a demo runs in this folder.
+    /// Fails if a demo is already running in this directory.
     pub fn open() -> io::Result<Self> {
         if UnixStream::connect(SOCKET).is_ok() {
             return Err(io::Error::other("a demo with this data folder is running already"));
         }
-        let _ = fs::remove_file(SOCKET); // left by one that was killed
+        let _ = fs::remove_file(SOCKET); // stale socket of a demo that was killed
         let listener = UnixListener::bind(SOCKET)?;
         listener.set_nonblocking(true)?;
         Ok(Self(listener))
     }
 
-    /// Does what is asked for; what the reader should see of it.
+    /// Handles all pending requests and returns the events to show to the user.
     pub fn answer(&self, tiers: &mut [Tier]) -> Vec<String> {
         let mut events = Vec::new();
         while let Ok((mut stream, _)) = self.0.accept() {
@@ -51,7 +52,7 @@ impl Control {
             }
             let answer = act(&request, tiers);
             let reply = answer.clone().unwrap_or_else(|why| format!("{FAILED}{why}"));
-            let _ = stream.write_all(reply.as_bytes()); // the client may have gone
+            let _ = stream.write_all(reply.as_bytes()); // the client may have disconnected
             events.extend(answer);
         }
         events
@@ -81,10 +82,10 @@ fn act(request: &str, tiers: &mut [Tier]) -> Result<String, String> {
     }
 }
 
-/// Asks the demo that runs in this folder.
+/// Sends a request to the demo running in `folder` and returns its response.
 ///
 /// # Errors
-/// That none does.
+/// Fails if no demo is running there or the demo rejects the request.
 pub fn ask(folder: &Path, word: &str, name: &str) -> Result<String, Box<dyn Error>> {
     let none = |error| format!("no demo runs in {}: {error}", folder.display());
     std::env::set_current_dir(folder).map_err(none)?;

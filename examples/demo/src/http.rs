@@ -1,16 +1,16 @@
-//! Asking the others: a page by HTTP, a balancer by the runtime API.
+//! Minimal clients for HTTP and for a load balancer's runtime API.
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// How long an answer may take.
+/// Connect and read timeout.
 const LIMIT: Duration = Duration::from_secs(2);
-/// The most that is read of one, in bytes.
+/// Maximum number of bytes read from a response.
 const ANSWER_LIMIT: u64 = 1 << 20;
 
-/// Whether the page is there (200).
+/// Returns whether a GET request for `path` returns 200.
 pub fn is_good(address: SocketAddr, path: &str) -> bool {
     let ask = || -> io::Result<String> {
         let mut stream = TcpStream::connect_timeout(&address, LIMIT)?;
@@ -21,10 +21,10 @@ pub fn is_good(address: SocketAddr, path: &str) -> bool {
     ask().is_ok_and(|answer| answer.starts_with("HTTP/1.1 200 "))
 }
 
-/// The answer to a command of the runtime API.
+/// Sends a runtime API command and returns the response.
 ///
 /// # Errors
-/// That nobody answers.
+/// Fails if the socket is unreachable or does not respond in time.
 pub fn command(socket: &str, line: &str) -> io::Result<String> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(LIMIT))?;

@@ -1,6 +1,8 @@
-//! Starts the three tiers and three load balancers in front of them, of which one leads, on loopback and without privileges, shows them at work,
-//! and stops all of it on Ctrl-C. A tier that ends is started again after some seconds, so that the reader can watch the
-//! site stay up meanwhile.
+//! Runs the three application tiers behind a cluster of three load balancers, on loopback and
+//! without privileges. Shows their live status and stops everything on Ctrl-C.
+//!
+//! A process that exits is restarted after a few seconds, so that the user can watch the site stay
+//! up in the meantime.
 
 mod address;
 mod backup;
@@ -25,13 +27,13 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tier::Tier;
 
-/// How long everything may take to be well.
+/// Maximum time for the whole stack to become healthy.
 const START_LIMIT: Duration = Duration::from_secs(30);
-/// How long the loop sleeps.
+/// Sleep between iterations of the main loop.
 const PAUSE: Duration = Duration::from_millis(100);
-/// The folder of the authority that signs the site's certificate.
+/// Directory of the CA that signs the site's certificate.
 const AUTHORITY: &str = "tls";
-/// How often the live line is made anew.
+/// Interval between updates of the live status line.
 const REFRESH: Duration = Duration::from_secs(1);
 
 fn main() -> ExitCode {
@@ -68,7 +70,7 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         signal_hook::flag::register(signal, Arc::clone(&stop))?;
     }
     fs::create_dir_all(&options.data)?;
-    // Sockets have short names only: all paths are relative to the folder.
+    // Unix socket paths are limited in length, so all paths are relative to the data directory.
     let absolute =
         |path: &Path| fs::canonicalize(path).map_err(|error| format!("{}: {error}", path.display()));
     let (configuration, cluster) = (absolute(&options.configuration)?, absolute(&options.cluster)?);
@@ -86,16 +88,17 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
     if options.postgres {
         environment.push((tier::SUPERUSER, secret("admin-password")?));
     }
-    // What the balancers know one another by.
+    // Shared key with which the load balancers authenticate each other.
     secret("cluster.key")?;
 
     for name in tier::balancers(options) {
-        // Its addresses may be others than last time, and a cluster is bound to those that it was made with.
+        // Discard the old cluster state: it is bound to the previous run's addresses, which may
+        // have changed.
         let _ = fs::remove_dir_all(format!("{name}.data"));
     }
     let mut tiers = tier::all(options, &environment, &configuration, &cluster)?;
     let result = serve(options, &stop, &control, &mut tiers, &addresses);
-    // The balancer first: nobody is sent to a tier that ends.
+    // Stop the load balancers first, so that no request is routed to a tier that is shutting down.
     for tier in tiers.iter_mut().rev() {
         tier.tell_to_end();
     }
@@ -103,7 +106,7 @@ fn run(options: &Options) -> Result<(), Box<dyn Error>> {
         tier.wait_for_end();
     }
     for name in tier::balancers(options) {
-        let _ = fs::remove_file(tier::socket_of(name)); // gone already where the balancer removed it
+        let _ = fs::remove_file(tier::socket_of(name)); // the load balancer may have removed it already
     }
     result
 }
@@ -195,7 +198,7 @@ fn serve(
     Ok(())
 }
 
-/// Who holds the virtual address, as the balancers say.
+/// Returns the VIP holder, as reported by the load balancers' `show cluster`.
 fn holder(options: &Options) -> Option<String> {
     let said = |name: &&str| http::command(&tier::socket_of(name), "show cluster").ok();
     let named = |answer: String| {
@@ -205,12 +208,12 @@ fn holder(options: &Options) -> Option<String> {
     tier::balancers(options).iter().filter_map(said).find_map(named)
 }
 
-/// An authority for this run alone, and the file of the certificate that it gives the site.
+/// Creates a CA for this run and issues the site's certificate. Returns the certificate's path.
 fn certificate(addresses: &[(&'static str, SocketAddr)]) -> Result<String, Box<dyn Error>> {
     let site =
         addresses.iter().find(|(name, _)| *name == "HTTPS").ok_or("the table of addresses has no HTTPS")?;
     let host = site.1.ip().to_string();
-    let _ = fs::remove_dir_all(AUTHORITY); // that of the last run
+    let _ = fs::remove_dir_all(AUTHORITY); // CA of the previous run
     let program = std::env::current_exe()?.with_file_name("lb");
     let made = std::process::Command::new(&program).args(["cluster", "keygen", AUTHORITY, &host]).output();
     let made = made.map_err(|error| format!("{}: {error}", program.display()))?;
@@ -220,7 +223,7 @@ fn certificate(addresses: &[(&'static str, SocketAddr)]) -> Result<String, Box<d
     Ok(format!("{AUTHORITY}/{host}.pem"))
 }
 
-/// A random secret in a file, made when the folder is new.
+/// Reads the secret stored in `file`, generating a random one on first use.
 fn secret(file: &str) -> Result<String, Box<dyn Error>> {
     use std::os::unix::fs::OpenOptionsExt as _;
     if let Ok(secret) = fs::read_to_string(file) {

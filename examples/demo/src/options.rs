@@ -1,10 +1,10 @@
-//! The command line.
+//! Command-line parsing.
 
 use crate::address::Network;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What `--help` says.
+/// Text printed by `--help`.
 pub const USAGE: &str = "\
 usage: run [OPTION...]          builds and starts db1, app1, app2, web1, web2 and lb1, lb2, lb3; Ctrl-C stops them
   --release                     as the first option: builds and runs optimised programs, for measurements
@@ -19,42 +19,42 @@ usage: run [OPTION...]          builds and starts db1, app1, app2, web1, web2 an
        run --backup FILE        writes the running demo's database to a file
        run --restore FILE       makes it what this backup holds";
 
-/// What is to be done.
+/// Action selected on the command line.
 #[derive(Debug)]
 pub enum Command {
-    /// Everything is started.
+    /// Start the whole demo.
     Run,
-    /// The running demo is asked to do this to that tier.
+    /// Send a request (`kill` or `stop`) for the named tier to the running demo.
     Ask(&'static str, String),
-    /// Its database is written to this file (`--backup`), or read from it (`--restore`).
+    /// Write the running demo's database to this file (`--backup`), or restore it from the file
+    /// (`--restore`).
     Copy(&'static str, PathBuf),
 }
 
-/// What the command line said.
+/// Parsed command-line options.
 #[derive(Debug)]
 pub struct Options {
-    /// What to do.
     pub command: Command,
-    /// Where all files are.
+    /// Directory for the database, sockets and logs.
     pub data: PathBuf,
-    /// The one balancer, if not three lb.
+    /// Load balancer binary to run as a single instance instead of three lb nodes.
     pub proxy: Option<PathBuf>,
-    /// What it is given.
+    /// Configuration file of the load balancer.
     pub configuration: PathBuf,
-    /// What three lb are given as well.
+    /// Additional configuration file for the three-node cluster.
     pub cluster: PathBuf,
     /// Whether the database is PostgreSQL with a standby.
     pub postgres: bool,
     /// The loopback /24 network of all addresses.
     pub network: Network,
-    /// When a tier that has ended is started again.
+    /// Delay before a tier that has exited is restarted.
     pub restart_after: Duration,
 }
 
-/// Reads the command line; nothing when help was asked for.
+/// Parses the command line. Returns `None` if help was requested.
 ///
 /// # Errors
-/// What cannot be understood.
+/// Fails on an unknown option or an invalid value.
 pub fn parse() -> Result<Option<Options>, lexopt::Error> {
     use lexopt::prelude::{Long, Short, ValueExt as _};
     let examples = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/.."));

@@ -1,11 +1,11 @@
-//! What the reader sees: the table, the live line, and what happens.
+//! Terminal output: the startup summary, the live status line and event messages.
 
 use crate::options::Options;
 use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// The table of what to look at and what to try.
+/// Formats the startup summary of URLs and commands to try.
 pub fn table(
     options: &Options,
     holder: Option<&str>,
@@ -42,7 +42,7 @@ all is up after {:.1} s
     )
 }
 
-/// Something happened. The live line makes room.
+/// Prints an event, first clearing the live status line if there is one.
 pub fn event(live: bool, text: &str) {
     if live {
         println!("\r\x1b[K{text}");
@@ -51,14 +51,15 @@ pub fn event(live: bool, text: &str) {
     }
 }
 
-/// What the live line shows, and what it needs to remember for it.
+/// State kept between updates of the live status line.
 #[derive(Debug, Default)]
 pub struct View {
     requests: Option<u64>,
 }
 
 impl View {
-    /// The line for these statistics (`show stat`), `since` after the last one.
+    /// Formats the status line from `show stat` output. `since` is the time since the previous
+    /// call.
     pub fn line(&mut self, statistics: &str, since: Duration) -> String {
         let mut lines = statistics.lines();
         let header: Vec<&str> =
@@ -75,22 +76,22 @@ impl View {
             let field = |at: usize| fields.get(at).copied().unwrap_or_default();
             match (field(0), field(1)) {
                 ("site", "FRONTEND") => total = field(requests).parse().unwrap_or(0),
-                // A standby takes no writes: there it is down.
+                // The standby is `DOWN` in the `db` backend, because it accepts no writes.
                 ("db", server) if standby => {
                     let leads = !matches!(server, "FRONTEND" | "BACKEND") && field(status).starts_with("UP");
                     servers.push_str(&if leads { format!("  writes to {server}") } else { String::new() });
                 }
-                // The backend "api" has the servers of "pages" again.
+                // Skip the `api` backend, which has the same servers as `pages`.
                 ("pages" | "notebook" | "db" | "reads", server)
                     if !matches!(server, "FRONTEND" | "BACKEND") =>
                 {
-                    let _ = write!(servers, "  {server} {}", field(status)); // a String takes anything
+                    let _ = write!(servers, "  {server} {}", field(status)); // writing to a `String` cannot fail
                 }
                 _ => {}
             }
         }
         let rate = self.requests.map_or(0.0, |before| {
-            // A balancer that was started again counts from zero.
+            // A restarted load balancer counts from zero again.
             u32::try_from(total.saturating_sub(before)).map_or(0.0, f64::from) / since.as_secs_f64()
         });
         self.requests = Some(total);

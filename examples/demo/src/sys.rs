@@ -1,13 +1,14 @@
-//! The one thing that needs `unsafe`.
+//! The demo's only `unsafe` code.
 #![allow(unsafe_code)]
 
 use std::io;
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
 
-/// The program that is started ends with us, however we end.
+/// Makes the kernel kill the child when this process exits, for any reason.
 pub fn end_with_us(command: &mut Command) {
     let tie = || nix::sys::prctl::set_pdeathsig(nix::sys::signal::Signal::SIGKILL).map_err(io::Error::from);
-    // SAFETY: between fork and exec only async-signal-safe functions may be called, and prctl is one system call.
+    // SAFETY: only async-signal-safe functions may be called between fork and exec, and `prctl` is
+    // a single system call.
     unsafe { command.pre_exec(tie) };
 }

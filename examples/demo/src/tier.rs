@@ -1,4 +1,4 @@
-//! The programs: what each is started with, and its life.
+//! The demo's child processes: their command lines and lifecycle.
 
 use crate::options::Options;
 use crate::sys;
@@ -13,25 +13,26 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How long a program may take to end before it is killed.
+/// Time that a process gets to exit before it is killed.
 const END_LIMIT: Duration = Duration::from_secs(8);
-/// How much of a log is shown when a program fails, in lines.
+/// Number of log lines shown when a process fails.
 const LAST_WORDS: usize = 10;
 
-/// The balancers, where there are three.
+/// Names of the load balancers in cluster mode.
 const NODES: [&str; 3] = ["lb1", "lb2", "lb3"];
-/// The one, where there is one.
+/// Name of the single load balancer started with `--proxy`.
 const ALONE: &str = "lb";
 
-/// The variable with the password of PostgreSQL's superuser, which only its keepers get.
+/// Environment variable with the PostgreSQL superuser password, passed only to
+/// `lb-example-postgres`.
 pub const SUPERUSER: &str = "PGPASSWORD";
 
-/// A program of the demo.
+/// One child process of the demo.
 #[derive(Debug)]
 pub struct Tier {
-    /// What the reader calls it.
+    /// Name shown to the user and accepted by `--kill` and `--stop`.
     pub name: &'static str,
-    /// When it is to be started again.
+    /// Time of the scheduled restart, if the process has exited.
     pub restart_at: Option<Instant>,
     program: PathBuf,
     arguments: Vec<String>,
@@ -39,10 +40,10 @@ pub struct Tier {
     child: Option<Child>,
 }
 
-/// All of them, in the order in which they start.
+/// Returns all tiers in start order.
 ///
 /// # Errors
-/// That the programs are not beside this one.
+/// Fails if a tier's binary is missing from this executable's directory.
 pub fn all(
     options: &Options,
     environment: &[(&str, String)],
@@ -60,7 +61,7 @@ pub fn all(
     let database = format!("postgresql://app@{}/notes", value("DB"));
     let reads = format!("postgresql://app@{}/notes", value("READS"));
     let tier = |name: &'static str, program: &Path, arguments: &[&str]| -> Result<Tier, Box<dyn Error>> {
-        // A bare name is one that PATH knows.
+        // A bare name is resolved through `PATH`.
         if program.components().count() > 1 && !program.is_file() {
             return Err(format!("{} does not exist: ./examples/run builds it", program.display()).into());
         }
@@ -100,7 +101,7 @@ pub fn all(
             )
         };
         vec![
-            // One of them makes the first database.
+            // Only `db1` initialises the database.
             server("db1", [&db1, &format!("db2={db2}"), &value("PAGE1")], &["--found"])?,
             server("db2", [&db2, &format!("db1={db1}"), &value("PAGE2")], &[])?,
         ]
@@ -125,12 +126,12 @@ pub fn all(
     Ok(tiers)
 }
 
-/// The names of the balancers that there are.
+/// Returns the names of the load balancers that this run uses.
 pub fn balancers(options: &Options) -> &'static [&'static str] {
     if options.proxy.is_some() { &[ALONE] } else { &NODES }
 }
 
-/// Where a balancer's runtime API is, in the data folder.
+/// Returns the path of a load balancer's runtime API socket, relative to the data directory.
 pub fn socket_of(balancer: &str) -> String {
     format!("{balancer}.sock")
 }
@@ -140,16 +141,16 @@ fn socket(balancer: &str) -> String {
 }
 
 impl Tier {
-    /// With another value of a variable.
+    /// Sets or overrides an environment variable.
     fn with(mut self, name: &str, value: &str) -> Self {
         self.environment.push((name.to_owned(), value.to_owned()));
         self
     }
 
-    /// Starts it. What it says goes to a file of its name.
+    /// Starts the process, appending its output to `<name>.log`.
     ///
     /// # Errors
-    /// That it cannot be started.
+    /// Fails if the log cannot be opened or the process cannot be spawned.
     pub fn start(&mut self) -> io::Result<()> {
         self.restart_at = None;
         let log = File::options().create(true).append(true).open(self.log())?;
@@ -160,7 +161,8 @@ impl Tier {
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)
             .stderr(log)
-            // Ctrl-C is for the demo, which ends them in order.
+            // Use a separate process group, so that Ctrl-C reaches only the demo, which stops the
+            // tiers in order.
             .process_group(0);
         sys::end_with_us(&mut command);
         let child = command.spawn();
@@ -170,34 +172,35 @@ impl Tier {
         Ok(())
     }
 
-    /// How it has ended, once.
+    /// Reaps the process if it has exited. Returns the exit status only once.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         let status = self.child.as_mut()?.try_wait().ok().flatten()?;
         self.child = None;
         Some(status)
     }
 
-    /// Sends it a signal, if it runs. It is a child that was not waited for, so its number is still its own.
+    /// Sends a signal to the process. The child has not been reaped, so its PID cannot have been
+    /// reused.
     ///
     /// # Errors
-    /// That it does not run.
+    /// Fails if the process is not running.
     pub fn signal(&self, signal: Signal) -> io::Result<()> {
         let child = self.child.as_ref().ok_or_else(|| io::Error::other("does not run"))?;
         let pid = i32::try_from(child.id()).map_err(io::Error::other)?;
         Ok(kill(Pid::from_raw(pid), signal)?)
     }
 
-    /// Asks it to end, now.
+    /// Sends SIGTERM without waiting for the process to exit.
     pub fn tell_to_end(&mut self) {
-        let _ = self.signal(Signal::SIGTERM); // it may have ended by itself
+        let _ = self.signal(Signal::SIGTERM); // the process may have exited already
     }
 
-    /// Waits until it has ended; kills it when that takes too long.
+    /// Waits for the process to exit, killing it after `END_LIMIT`.
     pub fn wait_for_end(&mut self) {
         let begin = Instant::now();
         let mut repeated = false;
         while self.child.is_some() && self.ended().is_none() {
-            // Told twice, a tier does not wait for a balancer to notice.
+            // A second SIGTERM makes the tier skip its drain period.
             if !repeated && begin.elapsed() > Duration::from_millis(200) {
                 repeated = true;
                 self.tell_to_end();
@@ -209,7 +212,7 @@ impl Tier {
         }
     }
 
-    /// The end of what it said.
+    /// Returns the last lines of the process's log.
     pub fn last_words(&self) -> String {
         let text = fs::read_to_string(self.log()).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();

@@ -1,4 +1,5 @@
-//! The notebook's data to a file and back, while the database is in use: `pg_dump` and `pg_restore`, through the balancer.
+//! Online backup and restore of the notebook database, using `pg_dump` and `pg_restore` through the
+//! load balancer.
 
 use crate::installation::programs;
 use std::fs;
@@ -6,10 +7,10 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
-/// Writes what the database holds now to a file. An earlier backup of that name is replaced once the new one is whole.
+/// Dumps the database to `to`. An existing backup is replaced only once the new one is complete.
 ///
 /// # Errors
-/// That it cannot be read or written; `pg_dump` has said why.
+/// Fails if the database cannot be read or the file cannot be written; `pg_dump` prints the cause.
 pub fn take(database: SocketAddr, to: &Path) -> Result<(), String> {
     let mut name = to.file_name().ok_or("--backup names no file")?.to_owned();
     name.push(".part");
@@ -19,10 +20,10 @@ pub fn take(database: SocketAddr, to: &Path) -> Result<(), String> {
     synced.map_err(|error| format!("{}: {error}", to.display()))
 }
 
-/// Makes the tables what the backup holds, in one transaction.
+/// Replaces the tables with the contents of the backup, in one transaction.
 ///
 /// # Errors
-/// That nothing was changed; `pg_restore` has said why.
+/// On failure nothing is changed; `pg_restore` prints the cause.
 pub fn restore(from: &Path, database: SocketAddr) -> Result<(), String> {
     let how =
         ["--clean", "--if-exists", "--no-owner", "--single-transaction", "--exit-on-error", "-d", "notes"];
@@ -37,7 +38,7 @@ fn run(
     let password = std::env::var("DB_PASSWORD").map_err(|_| "DB_PASSWORD is not in the environment")?;
     let mut command = Command::new(programs()?.join(program));
     command.args(["-h", &database.ip().to_string(), "-p", &database.port().to_string(), "-U", "app", "-w"]);
-    // Whoever holds a table for longer is no visitor.
+    // Normal requests never hold a table lock for 10 seconds, so fail rather than wait longer.
     command.env("PGPASSWORD", password).env("PGOPTIONS", "-c lock_timeout=10s");
     let status = arguments(&mut command).status().map_err(|error| format!("{program}: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("{program} has failed ({status})")) }

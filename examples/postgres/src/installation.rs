@@ -1,4 +1,4 @@
-//! PostgreSQL's own programs: where they are, and as whom they run.
+//! Locates the PostgreSQL binaries and selects the user that runs them.
 
 use crate::sys;
 use nix::unistd::{Gid, Uid, User, chown};
@@ -10,24 +10,25 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::Duration;
 use tokio::time::sleep;
 
-/// Where Debian has them, in a folder for each version.
+/// Debian's PostgreSQL directory, with one subdirectory per version.
 const VERSIONS: &str = "/usr/lib/postgresql";
-/// Whom Debian's package makes for it.
+/// System user created by Debian's PostgreSQL package.
 const USER: &str = "postgres";
 
-/// The installed programs.
+/// An installed version of PostgreSQL.
 #[derive(Debug)]
 pub struct Installation {
     programs: PathBuf,
-    /// PostgreSQL refuses to run as root.
+    /// User to switch to when running as root, which PostgreSQL refuses.
     user: Option<(Uid, Gid)>,
 }
 
 impl Installation {
-    /// Finds the newest version, and a user who may write to this folder, which is made.
+    /// Finds the newest installed version, creates `folder` and selects a user with write access to
+    /// it.
     ///
     /// # Errors
-    /// What is missing.
+    /// Fails if PostgreSQL or its user is missing, or the directory cannot be set up.
     pub fn find(folder: &Path) -> Result<Self, String> {
         let fail = |error: &dyn std::fmt::Display| format!("{}: {error}", folder.display());
         fs::create_dir_all(folder).map_err(|error| fail(&error))?;
@@ -49,7 +50,7 @@ impl Installation {
         Ok(Self { programs: programs()?, user })
     }
 
-    /// One of them, ready to be started. It ends with us.
+    /// Builds a command for a PostgreSQL binary. The child is killed when this process exits.
     pub fn command(&self, program: &str) -> Command {
         let mut command = Command::new(self.programs.join(program));
         if let Some((uid, gid)) = self.user {
@@ -60,19 +61,20 @@ impl Installation {
         command
     }
 
-    /// Makes a file or folder theirs.
+    /// Changes the owner of `path` to the PostgreSQL user.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the error from `chown`.
     pub fn give(&self, path: &Path) -> std::io::Result<()> {
         self.user.map_or(Ok(()), |(uid, gid)| Ok(chown(path, Some(uid), Some(gid))?))
     }
 }
 
-/// The folder of the newest version that is installed: Debian does not have it in `PATH`.
+/// Returns the `bin` directory of the newest installed version, which Debian does not put in
+/// `PATH`.
 ///
 /// # Errors
-/// That there is none.
+/// Fails if PostgreSQL is not installed.
 pub fn programs() -> Result<PathBuf, String> {
     let versions = fs::read_dir(VERSIONS).into_iter().flatten().flatten();
     let version = |folder: &PathBuf| folder.file_name()?.to_str()?.parse::<u32>().ok();
@@ -85,25 +87,25 @@ pub fn programs() -> Result<PathBuf, String> {
         .ok_or_else(|| "PostgreSQL is not installed (apt-get install postgresql)".into())
 }
 
-/// A program that runs; killed when dropped.
+/// A child process that is killed on drop.
 #[derive(Debug)]
 pub struct Running(Child);
 
 impl Running {
-    /// Starts it.
+    /// Spawns `command`.
     ///
     /// # Errors
-    /// That it cannot be started.
+    /// Fails if the process cannot be spawned.
     pub fn start(command: &mut Command) -> Result<Self, String> {
         command.spawn().map(Self).map_err(|error| format!("{}: {error}", command.get_program().display()))
     }
 
-    /// How it has ended.
+    /// Returns the exit status if the process has exited.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         self.0.try_wait().ok().flatten()
     }
 
-    /// Waits until it has ended.
+    /// Waits for the process to exit.
     pub async fn end(&mut self) -> ExitStatus {
         loop {
             match self.ended() {
@@ -113,10 +115,12 @@ impl Running {
         }
     }
 
-    /// Asks PostgreSQL to end its sessions, send its standby all it has, and end ("fast shutdown").
+    /// Requests a PostgreSQL "fast shutdown": close all sessions, send the remaining WAL to the
+    /// standby, and exit.
     pub fn tell_to_end(&self) {
         if let Ok(pid) = i32::try_from(self.0.id()) {
-            // It may have ended by itself; its number is still its own, since nobody has waited for it.
+            // The process may have exited, but it has not been reaped, so its PID cannot have been
+            // reused.
             let _ = nix::sys::signal::kill(nix::unistd::Pid::from_raw(pid), nix::sys::signal::Signal::SIGINT);
         }
     }

@@ -1,11 +1,12 @@
-//! Keeps one of two PostgreSQL servers on one machine: the primary, or its synchronous standby, which takes over when the
-//! primary dies. For trying lb; in production Patroni does this across machines, and its pages say the same.
+//! Supervises one of two PostgreSQL servers on one machine: the primary, or its synchronous
+//! standby, which takes over when the primary dies. Intended for trying lb. In production, Patroni
+//! does this across machines and offers the same health endpoints.
 //!
-//! | part of Patroni | here |
+//! | in Patroni | here |
 //! |---|---|
-//! | the leader's key in etcd, which runs out | a lock on a file, which the kernel gives back when the last process of a primary has ended |
-//! | the key of the synchronous standbys | a file with the names of those that have every acknowledged transaction |
-//! | `GET /primary`, `/replica`, `/read-only-sync`, `/health` | the same |
+//! | the leader key in etcd, with a TTL | a file lock, which the kernel releases when the primary's last process exits |
+//! | the synchronous standbys key | a file that lists the servers that have every acknowledged transaction |
+//! | `GET /primary`, `/replica`, `/read-only-sync`, `/health` | the same endpoints |
 
 mod backup;
 mod installation;
@@ -39,11 +40,11 @@ The account \"app\" and its database \"notes\" are made with DB_PASSWORD of the 
 PGPASSWORD.";
 
 enum Task {
-    /// Keeps a server, and says at this address what it is.
+    /// Supervise a server and serve its health endpoints on this address.
     Keep(Settings, SocketAddr),
-    /// Writes a database to a file.
+    /// Dump a database to a file.
     Backup(SocketAddr, PathBuf),
-    /// The way back.
+    /// Restore a database from a file.
     Restore(PathBuf, SocketAddr),
 }
 
@@ -82,7 +83,7 @@ fn task() -> Result<Option<Task>, lexopt::Error> {
     Ok(Some(Task::Keep(settings, page)))
 }
 
-/// A name that needs no quotes, in SQL or anywhere.
+/// Validates a server name, which must not need quoting in SQL or elsewhere.
 fn word(text: &str) -> Result<String, &'static str> {
     let fits =
         !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_lowercase() || byte.is_ascii_digit());
@@ -94,7 +95,8 @@ fn peer(text: &str) -> Result<(String, SocketAddr), &'static str> {
     Ok((word(name)?, address.parse().map_err(|_| "its address is not IP:PORT")?))
 }
 
-// One thread: what it starts ends with the thread that has started it.
+// Single-threaded, because the parent-death signal kills a child when the thread that spawned it
+// exits.
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> ExitCode {
     let task = match task() {

@@ -1,4 +1,5 @@
-//! The life of one server: it leads, or it copies who leads and follows, and takes over when it may.
+//! Lifecycle of one server: it runs as primary, or clones the primary, runs as standby and takes
+//! over when eligible.
 
 use crate::installation::{Installation, Running};
 use crate::page::{Page, Role};
@@ -17,41 +18,41 @@ use tokio_postgres::{Client, Config, NoTls};
 
 type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 
-/// How often it looks around.
+/// Interval between iterations of the supervision loop.
 const PAUSE: Duration = Duration::from_millis(100);
-/// How long an answer of PostgreSQL's may take.
+/// Timeout for connecting to PostgreSQL and for each query.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// How long PostgreSQL may take to start, or a standby to take over: it may have much to replay.
+/// Timeout for startup or promotion, either of which may have a lot of WAL to replay.
 const START_LIMIT: Duration = Duration::from_secs(60);
-/// The superuser.
+/// Name of the PostgreSQL superuser.
 const ADMIN: &str = "admin";
 
-/// The settings of a server.
+/// Settings of one supervised server.
 #[derive(Debug)]
 pub struct Settings {
-    /// Its name.
+    /// Name of this server.
     pub name: String,
-    /// The other one's.
+    /// Name of the peer server.
     pub peer: String,
-    /// Where the other one listens.
+    /// Address of the peer's PostgreSQL.
     pub peer_address: SocketAddr,
-    /// Where it listens.
+    /// Listen address of this server's PostgreSQL.
     pub listen: SocketAddr,
-    /// The folder that both servers share.
+    /// Directory shared by both servers.
     pub folder: PathBuf,
-    /// Whether it may make the first database.
+    /// Whether this server may initialise the database if none exists.
     pub found: bool,
 }
 
 #[derive(Debug)]
 enum Place {
-    /// PostgreSQL does not run.
+    /// PostgreSQL is not running.
     Outside,
     Standby,
     Primary(Synchrony),
 }
 
-/// One server.
+/// Supervisor of one PostgreSQL server.
 pub struct Node {
     settings: Settings,
     installation: Installation,
@@ -64,19 +65,19 @@ pub struct Node {
     place: Place,
     server: Option<Running>,
     client: Option<Client>,
-    /// The present obstacle, so that it is said once.
+    /// Last error logged, stored so that it is not repeated.
     trouble: String,
 }
 
 impl Node {
-    /// Starts nothing yet.
+    /// Creates the supervisor without starting PostgreSQL.
     ///
     /// # Errors
-    /// That PostgreSQL is not installed, or the folder cannot be used.
+    /// Fails if `PGPASSWORD` is unset, PostgreSQL is not installed or the directory is unusable.
     pub fn new(settings: Settings, page: Page) -> Outcome<Self> {
         let password = std::env::var("PGPASSWORD").map_err(|_| "PGPASSWORD is not in the environment")?;
         let installation = Installation::find(&settings.folder)?;
-        // PostgreSQL has its data folder as its current one.
+        // Use an absolute path, because PostgreSQL changes into its data directory.
         let folder = fs::canonicalize(&settings.folder)?;
         Ok(Self {
             roster: Roster::open(&folder)?,
@@ -93,10 +94,10 @@ impl Node {
         })
     }
 
-    /// Lives until PostgreSQL ends by itself.
+    /// Supervises PostgreSQL until it exits unexpectedly.
     ///
     /// # Errors
-    /// How it has ended, and what keeps it from starting.
+    /// Returns PostgreSQL's exit status, or the error that prevents it from starting.
     pub async fn run(&mut self) -> Outcome {
         loop {
             if let Some(how) = self.server.as_mut().and_then(Running::ended) {
@@ -114,7 +115,7 @@ impl Node {
         }
     }
 
-    /// Ends PostgreSQL in order.
+    /// Shuts PostgreSQL down cleanly and waits for it to exit.
     pub async fn stop(&mut self) {
         self.client = None;
         if let Some(mut server) = self.server.take() {
@@ -123,7 +124,7 @@ impl Node {
         }
     }
 
-    /// Starts PostgreSQL as what it may be now, if anything.
+    /// Starts PostgreSQL as primary or standby, if the roster currently allows either.
     async fn enter(&mut self) -> Outcome {
         match self.roster.claim(&self.settings.name)? {
             Claim::Ours => self.take_over().await,
@@ -133,7 +134,8 @@ impl Node {
                 self.take_over().await
             }
             Claim::New | Claim::Incomplete => Ok(self.roster.release()?),
-            // What it has may be all that is left, if who leads dies now. So it waits until it counts no more.
+            // While this server is listed as in sync, its data is the only copy should the primary
+            // die. Wait until it is delisted before overwriting it.
             Claim::Taken if self.is_complete()? => Ok(()),
             Claim::Taken => {
                 let copied = self.copy().await;
@@ -162,9 +164,10 @@ impl Node {
         Ok(())
     }
 
-    /// Leads. The lock is ours, and we have all that was acknowledged.
+    /// Becomes the primary. Requires the leader lock and every acknowledged transaction.
     async fn take_over(&mut self) -> Outcome {
-        // From here on transactions may be acknowledged that nobody else has.
+        // Delist the peer first, because this server is about to acknowledge transactions that the
+        // peer lacks.
         self.roster.write(&[&self.settings.name])?;
         if self.server.is_none() {
             self.start_server().await?;
@@ -182,7 +185,8 @@ impl Node {
         self.make_account().await
     }
 
-    /// Looks after the standby, and whether PostgreSQL still answers.
+    /// Runs one step as primary: checks that PostgreSQL responds and updates synchronous
+    /// replication to match the standby's state.
     async fn lead(&mut self, mut synchrony: Synchrony) -> Outcome {
         let sql = "SELECT sync_state = 'sync', pg_wal_lsn_diff(replay_lsn, '0/0')::int8, \
                    pg_wal_lsn_diff(pg_current_wal_lsn(), '0/0')::int8 \
@@ -203,7 +207,8 @@ impl Node {
                 }
                 Act::List { standby: false } => {
                     self.roster.write(&[&self.settings.name])?;
-                    // Should the next act fail: commits still wait for the standby, and it is listed again if it returns.
+                    // Record the state in case the next action fails: commits still wait for the
+                    // standby, which is listed again if it returns.
                     self.place = Place::Primary(Synchrony::Settling(self.start.elapsed()));
                     eprintln!("{peer} is away: nobody waits for it, and it may not lead");
                 }
@@ -223,7 +228,7 @@ impl Node {
         Ok(names.contains(&self.settings.name))
     }
 
-    /// Makes an empty database. What was begun and not finished is made anew.
+    /// Creates an empty database with `initdb`, discarding any incomplete earlier attempt.
     async fn make(&self) -> Outcome {
         let (part, word) = (self.data.with_extension("part"), self.data.with_extension("word"));
         remove(&part)?;
@@ -240,10 +245,11 @@ impl Node {
         self.put(&part, made.success(), "initdb has failed")
     }
 
-    /// Copies the primary's data over ours.
+    /// Replaces the local data directory with a base backup of the primary.
     async fn copy(&self) -> Outcome {
         let peer = self.settings.peer_address;
-        // It may need some more seconds to start; pg_basebackup would say so each time.
+        // Probe the port first: the primary may still be starting, and `pg_basebackup` would log an
+        // error on every attempt.
         drop(timeout(ANSWER_LIMIT, TcpStream::connect(peer)).await??);
         let part = self.data.with_extension("part");
         remove(&part)?;
@@ -253,7 +259,7 @@ impl Node {
         self.put(&part, copied.success(), "the primary cannot be copied yet")
     }
 
-    /// Puts finished data in its place.
+    /// Replaces the data directory with `part` if `good`, and fails with `otherwise` if not.
     fn put(&self, part: &Path, good: bool, otherwise: &'static str) -> Outcome {
         if !good {
             return Err(otherwise.into());
@@ -274,7 +280,7 @@ impl Node {
         for setting in [
             &*format!("cluster_name={}", self.settings.name),
             "unix_socket_directories=",
-            // A commit is acknowledged once the standby shows it: reads may go to either.
+            // Commits wait until the standby has applied them, so reads may go to either server.
             "synchronous_commit=remote_apply",
             "wal_sender_timeout=5s",
             "wal_receiver_timeout=5s",
@@ -282,13 +288,13 @@ impl Node {
         ] {
             command.args(["-c", setting]);
         }
-        // All processes of PostgreSQL keep it open, and with it the lock.
+        // Every PostgreSQL process inherits the lock file as stdin and so keeps the lock held.
         command.stdin(self.roster.share()?);
         self.server = Some(Running::start(&mut command)?);
         self.wait_for(false).await
     }
 
-    /// Waits until PostgreSQL answers, and takes writes if it is to.
+    /// Waits until PostgreSQL responds and, if `primary` is set, accepts writes.
     async fn wait_for(&mut self, primary: bool) -> Outcome {
         let begin = Instant::now();
         loop {
@@ -306,14 +312,14 @@ impl Node {
         }
     }
 
-    /// Whether the server is a standby.
+    /// Returns whether the server is in recovery, that is, a standby.
     async fn recovers(&mut self) -> Outcome<bool> {
         let client = self.client().await?;
         let rows = timeout(ANSWER_LIMIT, client.query_typed("SELECT pg_is_in_recovery()", &[])).await??;
         Ok(rows.first().ok_or("no answer")?.try_get(0)?)
     }
 
-    /// The application's account and database, where they are missing.
+    /// Creates the application's role and database if they do not exist.
     async fn make_account(&mut self) -> Outcome {
         let rows =
             self.client().await?.query_typed("SELECT 1 FROM pg_roles WHERE rolname = 'app'", &[]).await?;
@@ -329,7 +335,7 @@ impl Node {
             .query_typed("SELECT 1 FROM pg_database WHERE datname = 'notes'", &[])
             .await?;
         if rows.is_empty() {
-            // Copying the template database waits for the disk.
+            // Use the long timeout, because copying the template database waits for the disk.
             timeout(START_LIMIT, self.client().await?.simple_query("CREATE DATABASE notes OWNER app"))
                 .await??;
         }
@@ -342,7 +348,7 @@ impl Node {
         Ok(())
     }
 
-    /// The superuser's connection to our own server.
+    /// Returns the superuser connection to the local server, reconnecting if necessary.
     async fn client(&mut self) -> Outcome<&Client> {
         if self.client.as_ref().is_none_or(Client::is_closed) {
             let mut config = Config::new();
@@ -355,7 +361,7 @@ impl Node {
         self.client.as_ref().ok_or_else(|| "no connection".into())
     }
 
-    /// Says what is in the way, once, and that it is gone.
+    /// Logs an error when it first occurs, and logs the recovery from it.
     fn tell(&mut self, done: Outcome) {
         let trouble = done.err().map(|error| error.to_string()).unwrap_or_default();
         if trouble != self.trouble {
@@ -369,7 +375,7 @@ impl Node {
     }
 }
 
-/// Removes a folder, if there is one.
+/// Removes a directory tree if it exists.
 fn remove(folder: &Path) -> std::io::Result<()> {
     if folder.exists() { fs::remove_dir_all(folder) } else { Ok(()) }
 }

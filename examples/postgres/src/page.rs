@@ -1,4 +1,5 @@
-//! What this server is, as HTTP pages for a load balancer's checks: paths and statuses are Patroni's.
+//! HTTP endpoints that report this server's role to load balancer health checks. Paths and status
+//! codes match Patroni's.
 
 use axum::Router;
 use axum::http::{StatusCode, Uri, header};
@@ -6,32 +7,32 @@ use axum::response::IntoResponse;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long an answer of PostgreSQL's counts.
+/// Time after which an unconfirmed role expires and the server is reported as stopped.
 const FRESH: Duration = Duration::from_secs(3);
 
 /// The role of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// The server takes writes.
+    /// The server accepts writes.
     Primary,
-    /// The server follows the primary.
+    /// The server replicates from the primary.
     Standby {
-        /// It shows every acknowledged transaction.
+        /// Whether the standby has applied every acknowledged transaction.
         complete: bool,
     },
 }
 
-/// The last finding, and its time.
+/// The last observed role and the time of the observation.
 #[derive(Clone, Debug, Default)]
 pub struct Page(Arc<Mutex<Option<(Role, Instant)>>>);
 
 impl Page {
-    /// PostgreSQL has just said so.
+    /// Records the role that PostgreSQL has just confirmed.
     pub fn set(&self, role: Role) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some((role, Instant::now()));
     }
 
-    /// The routes. The path alone decides.
+    /// Builds the router. Only the path matters; any method is accepted.
     pub fn routes(&self) -> Router {
         let page = self.clone();
         Router::new().fallback(async move |uri: Uri| page.answer(uri.path()))

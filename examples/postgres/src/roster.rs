@@ -1,54 +1,55 @@
-//! Who may lead: what the two servers share, in a folder.
+//! Leader election between the two servers, using files in a shared directory.
 
 use std::fs::{self, File, TryLockError};
 use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 
-/// The lock, and the list of those that have every acknowledged transaction.
+/// The leader lock and the list of in-sync servers, which have every acknowledged transaction.
 ///
-/// Only who holds the lock changes the list, and only who is on it may lead.
+/// Only the lock holder may change the list, and only a listed server may become primary.
 #[derive(Debug)]
 pub struct Roster {
     lock: File,
     list: PathBuf,
 }
 
-/// The outcome of an attempt to lead.
+/// Outcome of an attempt to become primary.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Claim {
-    /// The lock is ours, and we may lead.
+    /// The lock was acquired and this server is in sync, so it may become primary.
     Ours,
-    /// The lock is ours, and there is no database yet.
+    /// The lock was acquired and no database exists yet.
     New,
-    /// Somebody else leads, or a process of who led still runs.
+    /// The lock is held by the primary, or by a surviving process of a former primary.
     Taken,
-    /// Nobody leads, and somebody else has what we lack.
+    /// The lock was acquired, but this server lacks transactions that the peer has.
     Incomplete,
 }
 
 impl Roster {
-    /// Opens it, or begins one.
+    /// Opens the roster in `folder`, creating the lock file if necessary.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns any I/O error.
     pub fn open(folder: &Path) -> io::Result<Self> {
         let lock =
             File::options().create(true).truncate(false).write(true).open(folder.join("leader.lock"))?;
         Ok(Self { lock, list: folder.join("complete") })
     }
 
-    /// The lock for a child: what it inherits keeps the lock until it and all its children have ended.
+    /// Duplicates the lock file for a child. The lock stays held until the child and all its
+    /// descendants have exited.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns any I/O error.
     pub fn share(&self) -> io::Result<File> {
         self.lock.try_clone()
     }
 
-    /// Tries to lead.
+    /// Tries to take the leader lock and checks whether `name` may become primary.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns any I/O error.
     pub fn claim(&self, name: &str) -> io::Result<Claim> {
         match self.lock.try_lock() {
             Ok(()) => {}
@@ -62,18 +63,19 @@ impl Roster {
         })
     }
 
-    /// Gives the lock back.
+    /// Releases the leader lock.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns any I/O error.
     pub fn release(&self) -> io::Result<()> {
         self.lock.unlock()
     }
 
-    /// Who has every acknowledged transaction; nothing before the first database.
+    /// Returns the servers that have every acknowledged transaction, or `None` if no database
+    /// exists yet.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns any I/O error.
     pub fn complete(&self) -> io::Result<Option<Vec<String>>> {
         match fs::read_to_string(&self.list) {
             Ok(text) => Ok(Some(text.split_whitespace().map(str::to_owned).collect())),
@@ -82,10 +84,10 @@ impl Roster {
         }
     }
 
-    /// Writes the list anew. When this returns it is on the disk.
+    /// Atomically replaces the list of in-sync servers and syncs it to disk.
     ///
     /// # Errors
-    /// The system's; then the list is the old one or the new one.
+    /// Returns any I/O error, after which the file holds either the old or the new list.
     pub fn write(&self, names: &[&str]) -> io::Result<()> {
         let part = self.list.with_extension("part");
         let mut file = File::create(&part)?;
@@ -109,7 +111,7 @@ mod tests {
         assert_eq!(one.claim("one").unwrap(), Claim::New);
         assert_eq!(two.claim("two").unwrap(), Claim::Taken);
         one.write(&["one"]).unwrap();
-        // A child of the leader's outlives it.
+        // A child process that outlives the leader keeps the lock held.
         let child = one.share().unwrap();
         drop(one);
         assert_eq!(two.claim("two").unwrap(), Claim::Taken);

@@ -1,52 +1,53 @@
-//! Whether commits wait for the standby, and whether it has all that was acknowledged: a state machine without a clock,
-//! a database or a file.
+//! Sans-I/O state machine that decides whether commits wait for the standby and whether the standby
+//! is in sync.
 
 use std::time::Duration;
 
-/// How long PostgreSQL may take until all its processes know a changed setting.
+/// Time allowed for a changed setting to reach all PostgreSQL processes.
 const SETTLED: Duration = Duration::from_secs(1);
-/// How long a standby may be away before commits wait for it no more.
+/// Time that the standby may be disconnected before commits stop waiting for it.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The primary's view of a standby that streams from it.
+/// Replication status of a streaming standby, as reported by the primary.
 #[derive(Clone, Copy, Debug)]
 pub struct Seen {
-    /// Commits wait for it.
+    /// Whether commits wait for this standby (`sync_state = 'sync'`).
     pub awaited: bool,
-    /// How far it shows the primary's log, in bytes.
+    /// WAL position that the standby has replayed, in bytes.
     pub shown: i64,
-    /// How long the log is.
+    /// The primary's current WAL position, in bytes.
     pub written: i64,
 }
 
-/// The steps to take, in this order.
+/// An action for the caller to perform. Actions must be applied in the order returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// The list has the standby as well, or the primary alone.
+    /// Rewrite the list of in-sync servers.
     List {
-        /// Whether the standby is on it.
+        /// Whether to list the standby in addition to the primary.
         standby: bool,
     },
-    /// Commits wait for the standby, or for nobody.
+    /// Enable or disable synchronous replication to the standby.
     Await(bool),
 }
 
-/// How things stand. It begins with a primary alone, for which nobody waits.
+/// State of synchronous replication. Starts with the primary alone.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Synchrony {
-    /// Commits wait for nobody, and the standby must not lead.
+    /// Commits do not wait for the standby, which must not be promoted.
     #[default]
     Alone,
-    /// Commits are to wait, since then.
+    /// Synchronous replication was enabled at this time and may not be in effect yet.
     Settling(Duration),
-    /// They wait; the standby has all once it shows the log up to there.
+    /// Commits wait for the standby, which is in sync once it has replayed up to this WAL position.
     Catching(i64),
-    /// The standby has all. It was last seen then.
+    /// The standby is in sync and was last seen at this time.
     Together(Duration),
 }
 
 impl Synchrony {
-    /// Takes in what is seen now.
+    /// Advances the state machine with the standby's current status and returns the actions to
+    /// perform.
     pub fn look(&mut self, now: Duration, standby: Option<Seen>) -> &'static [Act] {
         let (next, acts): (_, &[Act]) = match (*self, standby) {
             (Self::Alone, Some(_)) => (Self::Settling(now), &[Act::Await(true)]),
@@ -57,7 +58,7 @@ impl Synchrony {
                 (Self::Together(now), &[Act::List { standby: true }])
             }
             (Self::Together(_), Some(_)) => (Self::Together(now), &[]),
-            // First it may lead no more; then transactions are acknowledged that it has not.
+            // Delist the standby before acknowledging transactions that it lacks.
             (Self::Together(last), None) if now.saturating_sub(last) >= PATIENCE => {
                 (Self::Alone, &[Act::List { standby: false }, Act::Await(false)])
             }

@@ -1,4 +1,4 @@
-//! The program's command line.
+//! Tests of the `lb-example-postgres` command line.
 #![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};

@@ -1,4 +1,4 @@
-//! The command line. What the demo starts is tested in `tests/stack`, together with what it starts.
+//! Tests of the demo's command line. `tests/stack` tests the running demo.
 #![allow(clippy::unwrap_used)]
 
 use std::process::{Command, Output};
