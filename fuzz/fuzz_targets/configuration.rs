@@ -1,4 +1,5 @@
-//! Configuration files: no panic, whatever is asked of them, and time that grows with their size only.
+//! Fuzzes configuration files: parsing, printing and modernising must not panic, and must take time
+//! proportional to the input size.
 #![no_main]
 
 use haproxy_cfg_parser::lex::Document;
@@ -7,7 +8,7 @@ use libfuzzer_sys::fuzz_target;
 use std::io;
 use std::path::Path;
 
-/// A world without files, in which some variables are set.
+/// Stub environment with a few variables and no real file system.
 struct Nothing;
 
 impl World for Nothing {
@@ -41,7 +42,8 @@ fuzz_target!(|bytes: &[u8]| {
     let sources = [Source::new("fuzz.cfg", bytes)];
     let (mut config, findings) = parse(&sources, &Nothing);
     let (mut printed, _) = parse(&print(&sources, &Nothing), &Nothing);
-    // How many findings there are is not what a file says.
+    // Diagnostic counts are not part of the configuration's meaning, so exclude them from the
+    // comparison.
     config.wrong_files.clear();
     printed.wrong_files.clear();
     assert!(format!("{config:?}") == format!("{printed:?}"), "printed, it says something else");

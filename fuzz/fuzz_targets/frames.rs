@@ -1,4 +1,5 @@
-//! Frames and header blocks of HTTP/2: no panic, no memory without bounds, and what is sent are frames.
+//! Fuzzes HTTP/2 frames and header blocks: no panic, bounded memory, and only well-formed frames in
+//! the output.
 #![no_main]
 
 use lb_wire::http::h1;
@@ -11,10 +12,12 @@ use std::task::{Context, Waker};
 const LIMITS: Limits =
     Limits { streams: 5, total: 0, window: 65_536, table: 4096, head: 16_384, headers: 100, glitches: 0 };
 
-/// The most that may wait to be sent: what one read can bring about once there is too much.
+/// Upper bound on pending output, in bytes: the backpressure threshold plus the output that one
+/// more read can generate.
 const MOST: usize = 8 * 65_536;
 
-/// Takes what is to be sent, which must be whole frames that every client reads.
+/// Consumes the pending output and asserts that it consists of complete frames that any client
+/// accepts.
 fn told(shared: &Shared) {
     let mut connection = shared.lock();
     let mut rest = connection.pending();
@@ -29,7 +32,7 @@ fn told(shared: &Shared) {
     connection.sent(length);
 }
 
-/// Answers a request: with a body, without one, or not at all, as its number says.
+/// Responds to a request with a body, without a body or not at all, depending on `number`.
 fn answer(stream: &Stream, number: usize) {
     let mut cx = Context::from_waker(Waker::noop());
     let mut space = [0; 1000];
@@ -44,7 +47,8 @@ fn answer(stream: &Stream, number: usize) {
     stream.finish(if number % 4 == 2 { b"x-sum: 1\r\n" } else { b"" });
 }
 
-/// Frames from a few bytes each, so that most inputs get beyond the first frame: type and flags, the stream, and how long it is.
+/// Expands compact four-byte headers (type, flags, stream, length) into frames, so that most inputs
+/// get past the first frame.
 fn framed(mut bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
     while let [kind, flags, stream, length, rest @ ..] = bytes {
@@ -62,7 +66,7 @@ fuzz_target!(|bytes: &[u8]| {
     let shared = Shared::new(LIMITS);
     let mut input = [PREFACE, &[0, 0, 0, 4, 0, 0, 0, 0, 0], &text].concat();
     let (mut request, mut streams, mut opened) = (Request::default(), Vec::new(), 0);
-    // Part of the bytes comes later, as from a socket.
+    // Deliver the input in two parts, as a socket might.
     let late = input.split_off(input.len() - text.len() * usize::from(form >> 1) / 128);
     let mut waiting = Vec::new();
     for part in [input, late] {

@@ -1,4 +1,5 @@
-//! PROXY headers, TLS hellos and RDP cookies: no panic, and no header longer than its bytes.
+//! Fuzzes PROXY protocol headers, TLS `ClientHello` messages and RDP cookies: no panic, and no
+//! header length beyond the input.
 #![no_main]
 
 use lb_core::{proxy_protocol, rdp, tls_hello};

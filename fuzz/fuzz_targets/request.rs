@@ -1,4 +1,5 @@
-//! Request heads and chunked bodies: no panic, and what is sent on parses to itself.
+//! Fuzzes HTTP/1 request heads and chunked bodies: no panic, and a forwarded head parses again with
+//! the same framing.
 #![no_main]
 
 use lb_core::http::Request;

@@ -1,4 +1,4 @@
-//! Response heads: no panic.
+//! Fuzzes HTTP/1 response heads: the parser must not panic.
 #![no_main]
 
 use lb_core::http::h1::{Connection, parse_response};
