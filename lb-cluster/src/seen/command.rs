@@ -1,4 +1,5 @@
-//! `show cluster`, `show cluster events`, `cluster step-down`, and the table of all commands.
+//! The table of cluster runtime API commands, and the handlers of `show cluster`,
+//! `show cluster events` and `cluster step-down`.
 
 use super::{Observer, Report, config, health, membership, push, spread};
 use crate::cluster::Order;
@@ -10,7 +11,7 @@ use std::fmt::Write;
 use std::pin::Pin;
 use std::time::UNIX_EPOCH;
 
-/// All of them, by name.
+/// Returns all cluster commands of the runtime API.
 pub(super) fn all(observer: &Observer) -> Vec<Command> {
     let command = |words, usage, doc, run: Does| {
         let observer = observer.clone();
@@ -79,7 +80,7 @@ pub(super) fn all(observer: &Observer) -> Vec<Command> {
     ]
 }
 
-/// What a command comes to, now or later.
+/// Future that resolves to a command's response.
 pub(super) type Later = Pin<Box<dyn Future<Output = Said> + Send>>;
 type Does = fn(&Observer, &[String]) -> Result<Later, String>;
 
@@ -87,7 +88,7 @@ pub(super) fn now(text: String) -> Later {
     Box::pin(std::future::ready(Ok(text)))
 }
 
-/// One of two forms, as the words ask for it.
+/// Renders the response as text, or as JSON if the argument is `json`.
 fn form(args: &[String], text: impl Fn() -> Said, json: impl Fn() -> Said) -> Result<Later, String> {
     match args {
         [] => text().map(now),
@@ -96,7 +97,7 @@ fn form(args: &[String], text: impl Fn() -> Said, json: impl Fn() -> Said) -> Re
     }
 }
 
-/// Fails where this node is not the one that decides.
+/// Fails unless this node is the Raft leader.
 pub(super) fn must_lead(report: &Report) -> Result<(), String> {
     if report.role == "leader" {
         return Ok(());
@@ -126,7 +127,7 @@ pub(super) fn json(value: &impl serde::Serialize) -> Result<String, String> {
     serde_json::to_string(value).map(|text| text + "\n").map_err(|error| error.to_string())
 }
 
-/// What people read.
+/// Formats the text output of `show cluster`.
 fn text(report: &Report) -> String {
     let or_none = |name: &Option<String>| name.clone().unwrap_or_else(|| "none".to_owned());
     let number = |number: Option<u64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
@@ -187,7 +188,7 @@ fn events(events: &[Event]) -> String {
 
 #[derive(serde::Serialize)]
 struct Line {
-    /// Seconds since 1970.
+    /// Seconds since the Unix epoch.
     at: f64,
     severity: &'static str,
     text: String,

@@ -1,4 +1,4 @@
-//! `show cluster config`: whether the nodes have the same proxies, and where not.
+//! `show cluster config`: reports which proxy sections differ between nodes.
 
 use super::Observer;
 use super::command::json;
@@ -7,35 +7,35 @@ use crate::state::{Difference, How};
 use serde::Serialize;
 use std::fmt::Write;
 
-/// What nodes' files say beside this node's.
+/// Comparison of the other nodes' configurations with this node's.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(super) struct Agreement {
-    /// This node.
+    /// Name of this node.
     node: String,
-    /// Nodes that have said what their files say, this one included.
+    /// Nodes that have published a summary of their configuration, including this one.
     known: Vec<String>,
-    /// Nodes of the cluster that have not.
+    /// Cluster members that have not published a configuration summary.
     unknown: Vec<String>,
-    /// What is not alike.
+    /// Sections that differ from this node's configuration.
     differences: Vec<Difference>,
-    /// The last push; none: there was no push.
+    /// Status of the last configuration push, or `None` if there has been none.
     pushed: Option<Pushed>,
 }
 
-/// Pushes of the file of configuration, by the numbers of versions.
+/// Status of configuration pushes, identified by version number.
 #[derive(Clone, Debug, Default, Serialize)]
 struct Pushed {
-    /// All nodes are to have this one.
+    /// The accepted version, which all nodes should run.
     version: Option<u64>,
-    /// When it was pushed, in seconds since 1970.
+    /// Time when the accepted version was pushed, in seconds since the Unix epoch.
     at: u64,
-    /// The node that was asked.
+    /// Name of the node that received the push command.
     asked: String,
-    /// The version that is being tried.
+    /// The version currently on trial.
     tried: Option<u64>,
-    /// The last one that was taken back, and why.
+    /// The last version that was rolled back, with the reason.
     undone: Option<(u64, String)>,
-    /// The node that is asked runs this one; 0: its own.
+    /// The version that this node runs; 0 means its local configuration file.
     runs: u64,
 }
 
@@ -72,7 +72,7 @@ impl Pushed {
 }
 
 impl Agreement {
-    /// As this node sees it.
+    /// Builds the comparison from this node's replicated state.
     pub(super) fn of(observer: &Observer) -> Self {
         let status = observer.view().map(|view| view.status);
         let (me, seats) = status.map(|status| (status.node, status.seats)).unwrap_or_default();
@@ -100,7 +100,7 @@ impl Agreement {
         Self { pushed: Pushed::of(&observer.files), ..agreement }
     }
 
-    /// How many sections of each node differ.
+    /// Returns the number of differing sections for each other node.
     pub(super) fn counts(&self) -> Vec<(String, usize)> {
         let others = self.known.iter().filter(|name| **name != self.node);
         let of = |name: &String| self.differences.iter().filter(|one| one.node == *name).count();
@@ -108,7 +108,7 @@ impl Agreement {
     }
 }
 
-/// The text.
+/// Formats the text output of `show cluster config`.
 pub(super) fn text(observer: &Observer) -> Result<String, String> {
     let Agreement { node, known, unknown, differences, pushed } = Agreement::of(observer);
     let mut out = format!("node: {node}\nknown: {}\n", known.join(" "));
@@ -116,7 +116,7 @@ pub(super) fn text(observer: &Observer) -> Result<String, String> {
         let _ = writeln!(out, "unknown: {}", unknown.join(" "));
     }
     let alike = match (known.contains(&node), differences.is_empty()) {
-        // What there is to compare with has not been agreed on yet.
+        // This node's own summary is not committed yet, so there is nothing to compare with.
         (false, _) => "unknown",
         (true, true) => "yes",
         (true, false) => "no",
@@ -137,7 +137,7 @@ pub(super) fn text(observer: &Observer) -> Result<String, String> {
     Ok(out)
 }
 
-/// The same as JSON.
+/// Formats the JSON output of `show cluster config`.
 pub(super) fn as_json(observer: &Observer) -> Result<String, String> {
     json(&Agreement::of(observer))
 }

@@ -1,4 +1,4 @@
-//! Shared health: `show cluster health`, its metrics, and its section of the statistics page, made of one report.
+//! Status of shared health checks: `show cluster health`, metrics and the statistics page section.
 
 use super::Observer;
 use super::metrics::{Labels, counter, gauge, histogram, number, one, truth};
@@ -9,63 +9,63 @@ use lb_core::extension::{Look, Metric, Panel, Reading};
 use serde::Serialize;
 use std::fmt::Write;
 
-/// Most rows on the page; those that are not plainly up come first.
+/// Maximum number of servers on the statistics page. Those that are not `up` are listed first.
 const MAX_ROWS: usize = 100;
 const RULINGS: [Ruling; 5] = [Ruling::Up, Ruling::Stopping, Ruling::Down, Ruling::Disputed, Ruling::Held];
 
-/// What a node knows of servers. Times are in milliseconds.
+/// One node's view of server health. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Report {
-    /// `on`, `off`, or `alone` while no majority is reached.
+    /// State of health sharing: `on`, `off`, or `alone` while there is no quorum.
     pub sharing: &'static str,
-    /// This node trusts what its own checks find.
+    /// Whether this node trusts the results of its own health checks.
     pub trusts_itself: bool,
-    /// The servers that this node has.
+    /// Servers in this node's configuration.
     pub servers: Vec<Server>,
-    /// What is said of servers that it does not have: other nodes' files name them.
+    /// Verdicts on servers that only other nodes' configurations contain.
     pub elsewhere: Vec<Elsewhere>,
 }
 
-/// A server.
+/// Shared health status of one server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Server {
-    /// `BACKEND/SERVER`.
+    /// Server name, as `BACKEND/SERVER`.
     pub name: String,
-    /// What it is known by on all nodes that check it alike.
+    /// Identifier shared by all nodes that check this server with the same settings.
     pub id: String,
-    /// What the nodes agreed on.
+    /// Health verdict that the cluster has agreed on.
     pub verdict: &'static str,
-    /// When, since 1970; none for what is up.
+    /// Time of the verdict since the Unix epoch; `None` for a server that is up.
     pub since: Option<u64>,
-    /// What this node's traffic goes by.
+    /// State that this node uses to route traffic.
     pub here: &'static str,
-    /// Who checks it.
+    /// Node responsible for checking the server.
     pub prober: Option<String>,
-    /// What each node sees that looks.
+    /// Observations of the nodes that currently check the server.
     pub views: Vec<Eye>,
 }
 
-/// What a node sees.
+/// One node's health check result for a server.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Eye {
-    /// The node.
+    /// Name of the observing node.
     pub node: String,
-    /// What its checks have led to.
+    /// Server state derived from that node's checks.
     pub sees: &'static str,
-    /// The last one passed.
+    /// Whether the last check passed.
     pub passed: bool,
-    /// The last one's result: `L4OK`.
+    /// Status code of the last check, such as `L4OK`.
     pub status: &'static str,
 }
 
-/// A server of others.
+/// A server that is configured only on other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Elsewhere {
-    /// `BACKEND/SERVER`.
+    /// Server name, as `BACKEND/SERVER`.
     pub name: String,
-    /// What was agreed on.
+    /// Health verdict that the cluster has agreed on.
     pub verdict: &'static str,
-    /// By whom it was found.
+    /// Node that proposed the verdict.
     pub by: String,
 }
 
@@ -120,7 +120,8 @@ fn sees(standing: Standing) -> &'static str {
     standing.ruling().name()
 }
 
-/// `lb1=up(L4OK)`, and a mark where the last check says otherwise.
+/// Formats each node's observation as `lb1=up(L4OK)`, adding `?` if the last check contradicts the
+/// state.
 fn views(server: &Server) -> String {
     let eye = |eye: &Eye| {
         let doubt = if eye.passed == (eye.sees != "down") { "" } else { "?" };
@@ -129,7 +130,7 @@ fn views(server: &Server) -> String {
     server.views.iter().map(eye).collect::<Vec<_>>().join(" ")
 }
 
-/// What people read.
+/// Formats the text output of `show cluster health`.
 pub(super) fn text(report: &Report) -> String {
     let trust = if report.trusts_itself { "" } else { "; this node distrusts itself" };
     let mut out = format!("sharing: {}{trust}\n# server verdict here prober views\n", report.sharing);
@@ -144,7 +145,7 @@ pub(super) fn text(report: &Report) -> String {
     out
 }
 
-/// The section of the page; none where there is nothing shared.
+/// Builds the statistics page section, or returns `None` if sharing is off or there are no servers.
 pub(super) fn panel(report: &Report) -> Option<Panel> {
     if report.sharing == "off" || report.servers.is_empty() {
         return None;
@@ -176,7 +177,7 @@ pub(super) fn panel(report: &Report) -> Option<Panel> {
     })
 }
 
-/// The metrics.
+/// Returns the metrics for shared health checks.
 pub(super) fn metrics(observer: &Observer) -> Vec<Metric> {
     let (counts, tally) = (&observer.counts.health, observer.health.tally());
     let of = |ruling| tally.rulings.get(&ruling).copied().unwrap_or_default();

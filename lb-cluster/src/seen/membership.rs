@@ -1,4 +1,4 @@
-//! `cluster add-node`, `cluster remove-node`: nodes that come and go while the others run.
+//! `cluster add-node` and `cluster remove-node`: membership changes in a running cluster.
 
 use super::command::{Later, must_lead};
 use super::{Observer, Report};
@@ -6,7 +6,7 @@ use crate::cluster::{Answer, Order};
 use crate::state::{Member, NodeId};
 use tokio::sync::oneshot;
 
-/// `cluster add-node NAME IP:PORT [witness]`.
+/// Handles `cluster add-node NAME IP:PORT [witness]`.
 pub(super) fn add(observer: &Observer, args: &[String]) -> Result<Later, String> {
     let words: Vec<_> = args.iter().map(String::as_str).collect();
     let (name, address, witness) = match words[..] {
@@ -22,7 +22,7 @@ pub(super) fn add(observer: &Observer, args: &[String]) -> Result<Later, String>
     ask(observer, |answer| Order::Admit(member, answer))
 }
 
-/// `cluster remove-node NAME`.
+/// Handles `cluster remove-node NAME`.
 pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<Later, String> {
     let [name] = args else { return Err("Expects the name of a node.".to_owned()) };
     let report = observer.report();
@@ -36,12 +36,12 @@ pub(super) fn remove(observer: &Observer, args: &[String]) -> Result<Later, Stri
     ask(observer, |answer| Order::Remove(NodeId(id), answer))
 }
 
-/// Fails while no leader is known, to which the change could be forwarded.
+/// Fails if there is no known leader to forward the change to.
 fn need_leader(report: &Report) -> Result<(), String> {
     if report.leader.is_some() { Ok(()) } else { must_lead(report) }
 }
 
-/// Gives the order now, and says later how it went.
+/// Submits a command to the driver immediately and returns a future for its result.
 fn ask(observer: &Observer, order: impl FnOnce(Answer) -> Order) -> Result<Later, String> {
     let (answer, told) = oneshot::channel();
     observer.ask(order(answer))?;

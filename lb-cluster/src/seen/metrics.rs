@@ -1,4 +1,4 @@
-//! Metrics of a node, `lb_cluster_*`.
+//! A node's `lb_cluster_*` Prometheus metrics.
 
 use super::config::Agreement;
 use super::{Observer, Report};
@@ -9,7 +9,7 @@ pub(super) type Labels = Vec<(&'static str, String)>;
 
 const ROLES: [&str; 6] = ["silent", "learner", "follower", "candidate", "leader", "stopped"];
 
-/// Reads all of them.
+/// Collects the node's cluster metrics, except those for shared health checks.
 pub(super) fn read(report: &Report, observer: &Observer) -> Vec<Metric> {
     let counts = &observer.counts;
     let refused = report.transport;

@@ -1,4 +1,5 @@
-//! What operators see of a cluster from one of its nodes: commands, metrics, a section of the statistics page.
+//! Operator interface of a cluster node: runtime API commands, metrics and statistics page
+//! sections.
 
 mod command;
 mod config;
@@ -26,13 +27,13 @@ use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
 use tokio::sync::{mpsc, watch};
 
-/// Looks at a node while it runs, and may ask it to step down; clones are the same.
+/// Cloneable handle for reading a running node's status and sending it commands such as step-down.
 #[derive(Clone)]
 pub struct Observer {
     pub(crate) about: Arc<About>,
     pub(crate) view: watch::Receiver<Option<View>>,
     pub(crate) orders: mpsc::Sender<Order>,
-    /// Groups of addresses that other nodes than the leader may hold.
+    /// Additional VIP groups, which nodes other than the leader may hold.
     pub(crate) groups: Arc<[Group]>,
     pub(crate) events: Events,
     pub(crate) counts: Arc<Counts>,
@@ -41,7 +42,7 @@ pub struct Observer {
     pub(crate) files: Files,
 }
 
-/// A group of addresses with a holder of its own.
+/// A group of VIPs with its own holder.
 pub(crate) struct Group {
     pub(crate) addresses: Vec<IpAddr>,
     pub(crate) view: watch::Receiver<Option<View>>,
@@ -49,24 +50,24 @@ pub(crate) struct Group {
 }
 
 impl Observer {
-    /// What there is to see now.
+    /// Returns a snapshot of the node's current status.
     pub fn report(&self) -> Report {
         let groups: Vec<_> =
             self.groups.iter().map(|group| (&group.addresses[..], group.view.borrow().clone())).collect();
         Report::new(&self.about, self.view().as_ref(), &groups)
     }
 
-    /// Where orders go: to the cluster's node, and to what holds the other groups of addresses.
+    /// Returns the command channels of the main cluster driver and of each additional VIP group.
     pub(crate) fn all_orders(&self) -> impl Iterator<Item = &mpsc::Sender<Order>> {
         std::iter::once(&self.orders).chain(self.groups.iter().map(|group| &group.orders))
     }
 
-    /// A copy: who borrows it has the driver wait.
+    /// Returns a copy of the current view, because holding a borrow would block the driver.
     fn view(&self) -> Option<View> {
         self.view.borrow().clone()
     }
 
-    /// What happened, and what commands changed, oldest first.
+    /// Returns cluster events and replicated runtime API changes, oldest first.
     pub(crate) fn history(&self) -> Vec<Event> {
         let view = self.view();
         let name =
@@ -89,7 +90,7 @@ impl Observer {
         ask(&self.orders, order)
     }
 
-    /// What the engine shows of it.
+    /// Returns the commands, metrics and statistics page sections to register with the engine.
     pub fn extension(&self) -> Extension {
         let (metrics, panel) = (self.clone(), self.clone());
         Extension {

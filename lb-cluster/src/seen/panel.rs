@@ -1,10 +1,10 @@
-//! The cluster on the statistics page.
+//! The cluster section of the statistics page.
 
 use super::config::Agreement;
 use super::{Observer, Report};
 use lb_core::extension::{Look, Panel};
 
-/// The section.
+/// Builds the cluster section: a summary line and one row per node.
 pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
     let holder = match (&report.holder, report.quorum) {
         (_, false) => "no majority is reached".to_owned(),
@@ -55,7 +55,7 @@ pub(super) fn panel(report: &Report, observer: &Observer) -> Panel {
     }
 }
 
-/// What became of commands that change what all nodes have.
+/// Summarises the outcomes and mean latency of replicated runtime API changes.
 fn changes(observer: &Observer) -> String {
     let proposals = &observer.counts.proposals;
     let (kept, size) = observer.replica.look(|state, _| state.changes().size());

@@ -1,4 +1,4 @@
-//! `cluster config push`: one file of configuration for all nodes.
+//! `cluster config push`: distributes one configuration file to all nodes.
 
 use super::Observer;
 use super::command::Later;
@@ -6,12 +6,12 @@ use crate::files::{MIN_UP, WATCH, Wish};
 use std::ops::RangeInclusive;
 use tokio::sync::oneshot;
 
-/// The times for which servers may be watched, in seconds.
+/// Valid range of the `watch` argument, in seconds.
 const WATCHES: RangeInclusive<u64> = 1..=3600;
 
-/// `cluster config push [min-up PERCENT] [watch SECONDS] [force] <<`.
+/// Handles `cluster config push [min-up PERCENT] [watch SECONDS] [force] <<`.
 pub(super) fn push(observer: &Observer, args: &[String]) -> Result<Later, String> {
-    // A file has line feeds, and no word of a command has one.
+    // Only the payload can contain a newline, which distinguishes it from an argument.
     let Some((text, mut words)) =
         args.split_last().filter(|(text, _)| text.is_empty() || text.contains('\n'))
     else {

@@ -1,4 +1,5 @@
-//! All that a node can tell at one moment, as one value: text, JSON, metrics and the panel are made of it.
+//! Snapshot of a node's status, from which the text, JSON, metrics and statistics page outputs are
+//! rendered.
 
 use crate::cluster::View;
 use crate::raft::Role;
@@ -9,114 +10,116 @@ use serde::Serialize;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// What does not change while a node runs.
+/// Node and cluster settings that are fixed while the node runs.
 #[derive(Clone)]
 pub struct About {
-    /// The cluster's name.
+    /// Name of the cluster.
     pub cluster: String,
-    /// This node.
+    /// This node's name, address and witness flag.
     pub me: Member,
-    /// All nodes, as the configuration lists them.
+    /// All nodes listed in the configuration.
     pub listed: Vec<Member>,
-    /// The virtual addresses, and what guards each.
+    /// The VIPs, each with the name of its guard mechanism.
     pub addresses: Vec<(IpAddr, &'static str)>,
-    /// The shortest and the longest wait for a leader.
+    /// Minimum and maximum Raft election timeout.
     pub election: (Duration, Duration),
-    /// How often a leader is heard.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// How this node proves itself.
+    /// Credentials with which this node authenticates to its peers.
     pub identity: Identity,
 }
 
-/// What a node knows. Times are in milliseconds.
+/// Snapshot of one node's view of the cluster. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Report {
-    /// The cluster's name.
+    /// Name of the cluster.
     pub cluster: String,
-    /// This node's name.
+    /// Name of this node.
     pub node: String,
-    /// What it does: `silent` after its start, then as Raft names it.
+    /// This node's Raft role, or `silent` during its startup quarantine.
     pub role: &'static str,
-    /// The term.
+    /// Current Raft term.
     pub term: u64,
-    /// A leader is heard, or hears a majority.
+    /// Whether this node is in contact with a leader or, as the leader, with a majority.
     pub quorum: bool,
-    /// Who leads.
+    /// Name of the Raft leader, if known.
     pub leader: Option<String>,
-    /// Who is known to hold the addresses.
+    /// Name of the VIP holder, if known.
     pub holder: Option<String>,
-    /// This node holds them.
+    /// Whether this node holds the VIPs.
     pub holds: bool,
-    /// Addresses may have different holders.
+    /// Whether the VIPs are spread, so that each can have a different holder.
     pub is_spread: bool,
-    /// The addresses.
+    /// Status of each VIP.
     pub addresses: Vec<Address>,
-    /// How long a leader may answer after a majority was heard.
+    /// Lease length: how long a leader may serve the VIPs after a majority has acknowledged it.
     pub lease: u64,
-    /// What is left of it, where this node holds.
+    /// Remaining lease time, if this node holds the VIPs.
     pub lease_left: Option<u64>,
-    /// The shortest and the longest wait for a leader.
+    /// Minimum and maximum Raft election timeout.
     pub election_timeout: [u64; 2],
-    /// How often a leader is heard.
+    /// Interval between the leader's heartbeats.
     pub heartbeat: u64,
-    /// The last entry of the log.
+    /// Index of the last Raft log entry.
     pub last: Option<u64>,
-    /// The last one that was applied.
+    /// Index of the last applied Raft log entry.
     pub applied: Option<u64>,
-    /// Days until this node's certificate ends.
+    /// Days until this node's certificate expires.
     pub certificate_days: Option<i32>,
-    /// The nodes: those of the cluster, or as long as there is none, those that are listed.
+    /// The cluster's members, or the configured nodes while no cluster has formed yet.
     pub nodes: Vec<Node>,
-    /// What the others asked, and what was turned away.
+    /// Counters of served peer requests and rejected connections.
     pub transport: Transport,
 }
 
-/// A virtual address.
+/// Status of one VIP.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Address {
-    /// The address.
+    /// The virtual IP address.
     pub ip: IpAddr,
-    /// What keeps a node from answering for it that lost it.
+    /// Mechanism that stops a node from serving the VIP after its lease has expired.
     pub guard: &'static str,
-    /// The node that is known to hold the address.
+    /// Name of the VIP holder, if known.
     pub holder: Option<String>,
-    /// This node holds it.
+    /// Whether this node holds the VIP.
     pub holds: bool,
 }
 
-/// A node of the cluster.
+/// Status of one cluster member.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Node {
-    /// The name.
+    /// Node name from the configuration.
     pub name: String,
-    /// What Raft knows it by.
+    /// Raft node ID in hexadecimal; `None` until the node has joined.
     pub id: Option<String>,
-    /// Where the others reach it.
+    /// Address on which the node accepts peer connections.
     pub address: String,
-    /// What it does, as far as this node knows.
+    /// The node's role, as far as the reporting node can determine it.
     pub role: &'static str,
-    /// It votes.
+    /// Whether the node is a Raft voter.
     pub votes: bool,
-    /// How long ago it was heard by this node; a leader hears all, others their leader.
+    /// Time since the last contact with the node. The leader tracks all nodes; the others track
+    /// only the leader.
     pub heard: Option<u64>,
-    /// It was heard lately, or is this node.
+    /// Whether the node was in contact within the election timeout or is the local node; `None` if
+    /// unknown.
     pub reachable: Option<bool>,
 }
 
-/// Counters of the transport.
+/// Counters of the peer transport.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Transport {
-    /// Requests of others that were answered.
+    /// Peer requests that this node has served.
     pub requests: u64,
-    /// Connections from no member's address.
+    /// Connections rejected because the source address belongs to no member.
     pub strangers: u64,
-    /// Connections beyond what one source may have.
+    /// Connections rejected by the per-source connection limit.
     pub crowded: u64,
-    /// Handshakes that failed.
+    /// Failed handshakes.
     pub handshakes: u64,
-    /// Peers whose section differs.
+    /// Peers rejected because their `cluster` section has a different settings fingerprint.
     pub terms: u64,
-    /// Frames that were malformed.
+    /// Malformed frames received.
     pub malformed: u64,
 }
 
@@ -132,7 +135,8 @@ fn millis(time: Duration) -> u64 {
 }
 
 impl Report {
-    /// What is known of a node; without a view it keeps silent. `groups`: addresses that may be elsewhere than those of the leader.
+    /// Builds the report. `view` is `None` during the startup quarantine; `groups` are the VIP
+    /// groups that a node other than the leader may hold.
     pub(super) fn new(about: &About, view: Option<&View>, groups: &[(&[IpAddr], Option<View>)]) -> Self {
         let name = |id: NodeId| {
             let seat = view?.status.seats.iter().find(|seat| seat.node == id)?;
@@ -170,12 +174,12 @@ impl Report {
     }
 }
 
-/// What is left of the lease, where this node holds.
+/// Returns the remaining lease time, if this node holds the VIPs.
 fn remaining(view: &View) -> Option<Duration> {
     view.until?.checked_duration_since(Instant::now())
 }
 
-/// The name of the node that is known to hold.
+/// Returns the name of the VIP holder, if it is known and there is a quorum.
 fn holder(view: &View) -> Option<String> {
     let holder = view.holder.filter(|_| view.quorum)?;
     let seat = view.status.seats.iter().find(|seat| seat.node == holder.node)?;

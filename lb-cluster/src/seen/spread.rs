@@ -1,4 +1,4 @@
-//! `cluster step-down` where each virtual address has a holder of its own: it is about one address, or about all that this node holds.
+//! `cluster step-down` for spread VIPs: hands over one VIP, or all that this node holds.
 
 use super::command::{Later, must_lead, now};
 use super::{Observer, ask};
@@ -7,11 +7,11 @@ use crate::raft::Role;
 use std::net::IpAddr;
 use tokio::sync::{mpsc, watch};
 
-/// A group of addresses that this node may be asked to give away.
+/// A VIP group that this node can be requested to hand over.
 struct Held<'a> {
     orders: &'a mpsc::Sender<Order>,
     view: &'a watch::Receiver<Option<View>>,
-    /// None: all that no other group has.
+    /// The group's VIPs; `None` for the main group, which has all VIPs that are in no other group.
     addresses: Option<&'a [IpAddr]>,
 }
 
@@ -21,7 +21,7 @@ impl Held<'_> {
     }
 }
 
-/// `cluster step-down [ADDRESS]`.
+/// Handles `cluster step-down [ADDRESS]`.
 pub(super) fn step_down(observer: &Observer, args: &[String]) -> Result<Later, String> {
     let groups = observer.groups.iter().map(|group| Held {
         orders: &group.orders,

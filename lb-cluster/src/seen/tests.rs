@@ -17,7 +17,8 @@ fn member(number: u64) -> Member {
     Member { name: format!("lb{number}"), address, witness: number == 3 }
 }
 
-/// Node 1 of 3, which leads and holds; 2 was heard, 3 was not.
+/// Returns the view of node 1 of 3, the leader and VIP holder. Node 2 has acknowledged it; node 3
+/// has not.
 fn leading() -> View {
     let now = Instant::now();
     let seat = |number| Seat { node: NodeId(number), member: member(number), voter: true };
@@ -77,7 +78,7 @@ fn call(observer: &Observer, line: &str) -> Result<String, String> {
 fn who_leads_and_who_holds_is_shown() {
     let (observer, _ordered) = observer(Some(leading()));
     let text = call(&observer, "show cluster").unwrap();
-    // A node may have been heard some milliseconds ago.
+    // Strip the time since the last contact, which varies by a few milliseconds.
     let mut lines: Vec<_> = text.lines().map(str::to_owned).collect();
     let heard = lines.iter_mut().find(|line| line.starts_with("lb2 ")).unwrap();
     heard.truncate(heard.trim_end_matches(|digit: char| digit.is_ascii_digit()).len());
@@ -136,7 +137,7 @@ fn only_a_leader_that_hears_another_steps_down() {
     assert_eq!(call(&leader, "cluster step-down"), Ok(String::new()));
     assert!(matches!(ordered.try_recv(), Ok(Order::StepDown)));
     let mut view = leading();
-    // The witness may not hold.
+    // Only the witness is reachable, and a witness cannot hold VIPs.
     view.status.acked = [(NodeId(3), Instant::now())].into();
     let (lonely, mut ordered) = observer(Some(view));
     assert!(call(&lonely, "cluster step-down").unwrap_err().contains("No other node"));
