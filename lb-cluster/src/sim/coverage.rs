@@ -1,13 +1,13 @@
-//! Which situations were reached, and how often: what no seed comes to is not tested.
+//! Counts the situations that simulation runs reach, to detect those that no seed tests.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// Situations, and how often.
+/// Number of times that each situation was reached.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Coverage(BTreeMap<&'static str, u64>);
 
-/// Those that every run of the simulation must come to.
+/// Situations that the simulation test must reach at least once across its seeds.
 pub(super) const DEMANDED: &[&str] = &[
     "acquisitions",
     "all but the holder restarted",

@@ -1,4 +1,5 @@
-//! A disk: what is flushed survives, what is under way at a crash does or does not, all of it.
+//! Simulated disk. Flushed writes survive a crash; a batch in flight is either applied completely
+//! or lost.
 
 use super::executor::Time;
 use super::with;
@@ -7,22 +8,22 @@ use crate::store::{Contents, Error, Fact, Work, Write};
 use std::io;
 use std::path::PathBuf;
 
-/// How long flushing takes.
+/// Flush latency of a disk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Pace {
-    /// As on a disk that is well.
+    /// Latency of a healthy disk.
     Well,
-    /// So long.
+    /// Each flush takes the given time.
     Slow(Time),
-    /// For ever.
+    /// Flushes never complete.
     Stuck,
 }
 
-/// A machine's.
+/// One machine's simulated disk.
 #[derive(Debug)]
 pub(super) struct Disk {
     pub(super) contents: Contents,
-    /// What is with the next change that is flushed.
+    /// Buffered writes that become durable with the next flush.
     notes: Vec<Write>,
     under_way: Option<Vec<Write>>,
     pub(super) pace: Pace,
@@ -30,7 +31,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// An empty one, on which a node's id has been made.
+    /// Creates a disk that contains only the format version and the node ID.
     pub(super) fn new(id: u64) -> Self {
         let mut contents = Contents::default();
         contents.facts.insert(Fact::Format as u8, vec![1]);
@@ -38,7 +39,8 @@ impl Disk {
         Self { contents, notes: Vec::new(), under_way: None, pace: Pace::Well, full: false }
     }
 
-    /// The process or the machine is gone.
+    /// Simulates a process or machine crash. `finishes` decides whether the batch in flight reaches
+    /// the disk.
     pub(super) fn crash(&mut self, finishes: bool) {
         if let Some(writes) = self.under_way.take().filter(|_| finishes) {
             self.apply(writes);
@@ -64,13 +66,14 @@ impl Disk {
     }
 }
 
-/// What the log's thread does.
+/// Simulates the log writer thread: applies batches of writes to the machine's disk.
 pub(super) async fn write(machine: usize, mut work: Work) {
     let mut failed = false;
     while let Some(batch) = work.next().await {
         let writes = batch.writes.clone();
         let volatile = writes.iter().all(|write| matches!(write, Write::Note(..)));
-        // After a failure nothing more is written in this life, whatever becomes of the process.
+        // After a write error this process writes nothing more, even if it crashes with a batch in
+        // flight.
         with(|sim| sim.world.machines[machine].disk.under_way = (!failed).then_some(writes));
         if !volatile {
             flush(machine).await;

@@ -1,5 +1,6 @@
-//! A thread that runs the tasks of all processes, one step of one at a time, and a clock that goes on when none can
-//! go on. Which task of which process comes next is drawn by lot, so a seed is a story.
+//! Single-threaded executor for the tasks of all simulated processes. It polls one task at a time
+//! and jumps to the next timer when none is runnable. A seeded RNG picks the next task, so runs are
+//! reproducible.
 
 use std::any::Any;
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -10,14 +11,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 
-/// True time, in nanoseconds from the beginning.
+/// Global simulation time, in nanoseconds since the start of the run.
 pub(super) type Time = u64;
-/// What is to be done at a time, in the order of its planning.
+/// Key of a scheduled event: its time, then a sequence number that breaks ties in scheduling order.
 pub(super) type Key = (Time, u64);
 
 type Work = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// What happens at a time.
+/// Action to perform at a scheduled time.
 enum Event {
     Wake(Waker),
     Do(Box<dyn FnOnce()>),
@@ -25,12 +26,12 @@ enum Event {
 
 struct Slot {
     life: usize,
-    /// None: it is being polled.
+    /// The task's future; `None` while it is being polled.
     work: Option<Work>,
     bell: Arc<Bell>,
 }
 
-/// Rings for a task.
+/// Waker that adds its task to the executor's list of woken tasks.
 struct Bell {
     task: u64,
     rung: AtomicBool,
@@ -45,20 +46,20 @@ impl Wake for Bell {
     }
 }
 
-/// A process, from its start to its end.
+/// One run of a simulated process, from start to exit.
 struct Life {
     machine: usize,
     ready: VecDeque<u64>,
     paused_until: Time,
     dead: bool,
-    /// A step of it is under way, further down the stack.
+    /// Whether one of the process's tasks is being polled further up the call stack.
     midway: bool,
 }
 
-/// Thrown through the step of a process that dies in the midst of it.
+/// Panic payload that unwinds a process killed in the middle of a poll.
 struct Died;
 
-/// Tasks, processes and time.
+/// Scheduler state: tasks, processes, timers and the simulation clock.
 pub(super) struct Executor {
     now: Time,
     planned: u64,
@@ -98,17 +99,17 @@ impl Executor {
         self.steps
     }
 
-    /// A panic of some task, which is a defect whatever it broke.
+    /// Takes the message of the first task panic. Any panic fails the run.
     pub(super) fn panicked(&mut self) -> Option<String> {
         self.panicked.take()
     }
 
-    /// The machine whose process is at its step.
+    /// Returns the machine whose process is currently running.
     pub(super) fn machine(&self) -> Option<usize> {
         self.current.and_then(|life| self.lives.get(life)).map(|life| life.machine)
     }
 
-    /// So many processes there have been.
+    /// Returns the number of processes started so far.
     pub(super) fn lives(&self) -> usize {
         self.lives.len()
     }
@@ -127,7 +128,7 @@ impl Executor {
         self.lives.get(life).is_some_and(|life| !life.dead)
     }
 
-    /// Has a process make no step before then.
+    /// Prevents a process from running before `until`.
     pub(super) fn pause(&mut self, life: usize, until: Time) {
         if let Some(life) = self.lives.get_mut(life) {
             life.paused_until = life.paused_until.max(until);
@@ -152,12 +153,14 @@ impl Executor {
         task
     }
 
-    /// Takes a task out. What comes is to be dropped when nothing is borrowed.
+    /// Removes a task. The caller must drop the result after releasing its borrow of the
+    /// simulation.
     pub(super) fn abort(&mut self, task: u64) -> impl Any + use<> {
         self.tasks.remove(&task).map(|slot| slot.work)
     }
 
-    /// Ends a process at once. What comes is to be dropped when nothing is borrowed.
+    /// Kills a process. The caller must drop the returned tasks after releasing its borrow of the
+    /// simulation.
     pub(super) fn kill(&mut self, life: usize) -> impl Any + use<> {
         if let Some(life) = self.lives.get_mut(life) {
             life.dead = true;
@@ -191,10 +194,10 @@ impl Executor {
         self.queue.remove(&key);
     }
 
-    /// The task whose turn it is, and its work.
+    /// Picks the next task to poll and returns its ID, process, future and waker.
     fn next(&mut self) -> Option<(u64, usize, Work, Waker)> {
         let mut woken = std::mem::take(&mut *self.woken.lock().unwrap_or_else(PoisonError::into_inner));
-        // tokio's watch wakes those who wait in an order of its own chance.
+        // Sort for determinism, because tokio's `watch` wakes its waiters in random order.
         woken.sort_unstable();
         for task in woken {
             if let Some(slot) = self.tasks.get(&task)
@@ -210,7 +213,7 @@ impl Executor {
         let chosen = if count > 1 { self.random.usize(..count) } else { 0 };
         let index = self.lives.iter().enumerate().filter(|(_, life)| able(life)).nth(chosen)?.0;
         let ready = &mut self.lives[index].ready;
-        // Mostly in order, as a real one; sometimes not.
+        // Mostly FIFO, like a real executor, with occasional reordering.
         let ahead =
             if ready.len() > 1 && self.random.u8(..8) == 0 { self.random.usize(..ready.len()) } else { 0 };
         let task = ready.remove(ahead)?;
@@ -224,7 +227,7 @@ impl Executor {
     }
 }
 
-/// Lets all processes go on until a time; those that are midway in a step do not.
+/// Runs all processes until the given time, except those suspended in the middle of a poll.
 pub(super) fn run(until: Time, with: &impl Fn(&mut dyn FnMut(&mut Executor))) {
     let mut outer = None;
     with(&mut |executor| outer = executor.current.take());
@@ -298,17 +301,17 @@ fn poll(
             }
         }
     });
-    // With the process that it belongs to at hand, as it was polled.
+    // Drop the future while its process is still current, as it was during the poll.
     drop(rest);
     with(&mut |executor| executor.current = None);
 }
 
-/// The process at its step ends in the midst of it.
+/// Terminates the running process by unwinding out of the current poll.
 pub(super) fn die() -> ! {
     resume_unwind(Box::new(Died))
 }
 
-/// The first of two to be ready.
+/// Returns the output of `future`, or `None` if `limit` completes first.
 pub(super) async fn before<S: Future<Output = ()>, F: Future>(limit: S, future: F) -> Option<F::Output> {
     let (mut limit, mut future) = (std::pin::pin!(limit), std::pin::pin!(future));
     std::future::poll_fn(|context| match future.as_mut().poll(context) {

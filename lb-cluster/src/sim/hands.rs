@@ -1,4 +1,5 @@
-//! A holder's hands, watched: between any two of its steps the process may die or be paused, and what it does is looked at.
+//! Instrumented VIP backend, which checks invariants and may kill or pause the process between any
+//! two operations.
 
 use super::world::MS;
 use super::{base, executor, machine, pause, with};
@@ -8,13 +9,13 @@ use crate::vip::{Grip, Hands, Lease, Sense};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
-/// The hands of one process.
+/// One process's VIP backend, wrapped with fault injection and invariant checks.
 #[derive(Debug)]
 pub(super) struct Watched {
     machine: usize,
     life: usize,
     grip: Grip,
-    /// What was done last.
+    /// Name of the previous backend operation.
     last: &'static str,
     announced: bool,
     until: Option<Instant>,
@@ -26,7 +27,7 @@ impl Watched {
         Self { machine, life, grip, last: "nothing", announced: false, until: None, fenced: 0 }
     }
 
-    /// Before each step: the process may be killed here, or paused.
+    /// Fault injection point before each backend operation: may kill or pause the process.
     fn pass(&mut self, next: &'static str) {
         let fate = with(|sim| {
             let (now, last) = (sim.executor.now(), std::mem::replace(&mut self.last, next));
@@ -62,7 +63,7 @@ impl Watched {
             Some(0) => self.die(),
             Some(until) => {
                 pause(until);
-                // Whoever killed it meanwhile found it here.
+                // If the process was killed during the pause, it still has to unwind from here.
                 if !with(|sim| sim.executor.is_alive(self.life)) {
                     executor::die();
                 }
@@ -117,7 +118,7 @@ impl Hands for Watched {
                 sim.world.coverage.count("transfer racing expiry");
             }
         });
-        // Rule 6: the addresses are released before leadership is given away.
+        // Safety rule 6: release the VIPs before transferring leadership.
         self.grip.close();
         self.ordered();
         self.announced = false;
@@ -137,7 +138,8 @@ impl Hands for Watched {
 
     fn announce(&mut self) {
         self.pass("announce");
-        // Rule 4: announced again and again.
+        // Safety rule 4: announcements are repeated. With the rule disabled, only the first is
+        // sent.
         if !std::mem::replace(&mut self.announced, true) || !super::is_without(4) {
             self.grip.announce();
             self.ordered();
@@ -149,7 +151,8 @@ impl Hands for Watched {
         if sense.fenced > std::mem::replace(&mut self.fenced, sense.fenced) {
             with(|sim| sim.world.coverage.count("guard set too late"));
         }
-        // Rule 6: not before what was closed is closed.
+        // Safety rule 6: wait until the guard is confirmed closed. With the rule disabled, always
+        // report that it is.
         Sense { settled: sense.settled || super::is_without(6), ..sense }
     }
 
@@ -201,7 +204,8 @@ impl Hands for Watched {
 }
 
 impl super::Sim {
-    /// I2: no holder asks for more than its lease. I3: each tenure has a higher term than the one before, and no witness has any.
+    /// Checks a lease renewal. I2: the guard is never requested beyond the lease. I3: each new
+    /// holder has a higher term than the previous one. A witness never holds VIPs.
     fn prolonged(&mut self, index: usize, until: Instant, begins: bool) {
         let Some(status) = self.world.machines[index].status() else { return };
         let machine = &mut self.world.machines[index];
@@ -211,7 +215,8 @@ impl super::Sim {
         let acked = status.quorum_acked.map(|acked| acked.saturating_duration_since(base()));
         let ends = acked.map(|acked| lease.end(acked));
         let witness = machine.member.witness;
-        // What is left out on purpose must be missed by what it leads to.
+        // Skip this check when a rule is deliberately disabled, so that the run fails on the
+        // consequences instead.
         if self.world.telling.without.is_none() && ends.is_none_or(|ends| until > ends) {
             self.broke(format!(
                 "I2: {index} asks for the guard until {until:?}, and its lease ends at {ends:?}"
@@ -223,7 +228,8 @@ impl super::Sim {
         if self.world.machines[index].node.upgrade().is_some_and(|node| node.is_between()) {
             self.world.coverage.count("joint membership while holding");
         }
-        // Whoever was paused before may ask for what is over: nothing opens by that.
+        // A process that was paused may request a deadline that has already passed, which opens
+        // nothing.
         let now = self.executor.now();
         let void = self.world.machines[index].clock.at(now) >= until;
         if !begins || void || status.role != Role::Leader {

@@ -1,6 +1,7 @@
-//! People who change the same few things by any node, and look at them by others: what each did and saw is written down, and
-//! must be what one after the other could have seen ([`linear`]). They go the way that commands go: through
-//! [`agree`](crate::raft::Node::agree), which asks again, and [`read_place`](crate::raft::Node::read_place).
+//! Linearizability workload: clients write and read a few registers through random nodes, and the
+//! recorded history must be linearizable ([`linear`]). They use the same path as runtime API
+//! commands: [`agree`](crate::raft::Node::agree), which retries, and
+//! [`read_place`](crate::raft::Node::read_place).
 
 use super::executor::Time;
 use super::linear::{Act, Operation, is_linearizable};
@@ -12,12 +13,12 @@ use lb_core::admin::{By, Change};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Things that change.
+/// Number of registers that the workload writes and reads.
 const THINGS: usize = 3;
-/// How long somebody waits for an answer.
+/// Time that a client waits for a response.
 const PATIENCE: Duration = Duration::from_millis(1500);
 
-/// What was done to each thing.
+/// Recorded operations on each register.
 #[derive(Default)]
 pub(super) struct History {
     things: [Vec<Operation<Time>>; THINGS],
@@ -25,19 +26,20 @@ pub(super) struct History {
 }
 
 impl History {
-    /// Which thing was seen as it cannot have been, and all that was done to it.
+    /// Returns an error message with the operations of the first register whose history is not
+    /// linearizable.
     pub(super) fn judge(&self) -> Option<String> {
         let wrong = self.things.iter().position(|ops| !is_linearizable(ops, 0))?;
         Some(format!("not linearizable: {:?}", self.things[wrong]))
     }
 
-    /// How many acts somebody has heard of.
+    /// Returns the number of operations that received a response.
     pub(super) fn heard(&self) -> usize {
         self.things.iter().flatten().filter(|op| op.answered.is_some()).count()
     }
 }
 
-/// Works on, until the end.
+/// Starts one random read or write and schedules the next, until the run ends.
 pub(super) fn work() {
     if let Some((life, node)) = operator::any() {
         with(|sim| {
@@ -86,7 +88,8 @@ async fn write(node: Arc<Node>, thing: usize, number: u32, op: usize) {
     };
     match node.agree(Decision::Change(Box::new(proposal)), now() + PATIENCE).await {
         Ok((_, Outcome::Done)) => ended(thing, op, Act::Write(number.into())),
-        // It is said never to come to pass: who sees it sees what was not called.
+        // The write definitely failed: move its invocation to the end of time, so that any read of
+        // its value is a violation.
         Ok((_, Outcome::Refused(_))) | Err(Undecided::Not(_)) => {
             with(|sim| sim.world.history.things[thing][op].called = Time::MAX);
         }
@@ -102,7 +105,7 @@ async fn read(node: Arc<Node>, thing: usize, op: usize) {
     }
 }
 
-/// Waits until a node has applied what there is up to a place.
+/// Waits until `node` has applied the log up to index `place`. Returns `false` on timeout.
 async fn reach(node: &Node, place: u64, deadline: Instant) -> bool {
     while node.status().applied.is_none_or(|applied| applied < place) {
         if now() >= deadline {

@@ -1,5 +1,5 @@
-//! A kernel, as far as addresses are concerned, and the keeper on it: the real keeper, which takes its turns when orders,
-//! the kernel or the time call for one.
+//! Simulated kernel (VIP address and guard) and scheduling of the real VIP agent, which runs when a
+//! command, a kernel event or a timer wakes it.
 
 use super::executor::Time;
 use super::world::{LATE, MS};
@@ -11,40 +11,40 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// The guard of one machine.
+/// State of one machine's nftables guard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Guard {
-    /// It is not there: it stops nothing.
+    /// The guard is not installed, so it drops nothing.
     Missing,
-    /// It lets through what is the address's until then, in true time.
+    /// The guard passes VIP traffic until this global simulation time.
     Until(Time),
 }
 
-/// What outlives processes, as long as the machine does.
+/// Kernel state, which survives process crashes but not a machine reset.
 #[derive(Debug)]
 pub(super) struct Machinery {
     pub(super) guard: Guard,
-    /// The address is on the interface until then.
+    /// Time at which the VIP expires from the interface.
     pub(super) address: Time,
     pub(super) carrier: bool,
     pub(super) told: Told,
-    /// Since when the guard has been missing while the address was there.
+    /// Time since which the guard has been missing while the VIP is configured.
     pub(super) bare: Option<Time>,
 }
 
-/// A keeper, its end of the way to who decides, and what it last reported.
+/// A VIP agent, its end of the channel to the worker, and its last report.
 pub(super) struct Monitor {
     keeper: Keeper<Hold>,
     orders: OwnedFd,
     last: Report,
 }
 
-/// The keeper's process.
+/// Scheduling state of a machine's VIP agent process.
 #[derive(Default)]
 pub(super) struct Post {
-    /// None: there is none, or it is at its turn.
+    /// The agent; `None` if there is none or while it is running.
     pub(super) monitor: Option<Monitor>,
-    /// Which one this is.
+    /// Generation number of the agent process.
     pub(super) number: u64,
     pub(super) paused_until: Time,
     planned: bool,
@@ -52,11 +52,11 @@ pub(super) struct Post {
     at_turn: bool,
 }
 
-/// A machine's kernel, as its keeper has it.
+/// Handle through which a VIP agent accesses its machine's simulated kernel.
 #[derive(Debug)]
 pub(super) struct Hold {
     machine: usize,
-    /// Which keeper this is: one that was killed does nothing more.
+    /// Generation of the owning agent. Calls from a killed agent have no effect.
     number: u64,
 }
 
@@ -67,7 +67,7 @@ impl Default for Machinery {
 }
 
 impl Machinery {
-    /// Something with the address as its source leaves, or for it comes in.
+    /// Returns whether the machine can send and receive packets with the VIP.
     pub(super) fn answers(&self, now: Time) -> bool {
         self.carrier && self.address > now && self.is_open(now)
     }
@@ -79,12 +79,12 @@ impl Machinery {
         }
     }
 
-    /// The guard was lost, and the address is still there.
+    /// Returns whether the VIP is configured while the guard is missing.
     pub(super) fn is_bare(&self) -> bool {
         self.guard == Guard::Missing && self.address > 0
     }
 
-    /// The machine is switched off and on: nothing is left of it.
+    /// Simulates a reboot: clears all state except the link's carrier.
     pub(super) fn reset(&mut self) {
         *self = Self { carrier: self.carrier, ..Self::default() };
     }
@@ -95,7 +95,7 @@ impl Post {
         self.at_turn || self.paused_until > now
     }
 
-    /// The process ends and does nothing more.
+    /// Kills the agent process, so that its remaining operations have no effect.
     pub(super) fn kill(&mut self) -> Option<Monitor> {
         self.number += 1;
         self.again = false;
@@ -103,7 +103,7 @@ impl Post {
     }
 }
 
-/// Puts a keeper at a machine.
+/// Starts a VIP agent on a machine.
 pub(super) fn post(machine: usize, orders: OwnedFd, lease: Lease) {
     let number = with(|sim| {
         let post = &mut sim.world.machines[machine].post;
@@ -117,7 +117,7 @@ pub(super) fn post(machine: usize, orders: OwnedFd, lease: Lease) {
     call(machine);
 }
 
-/// Has the keeper take a turn soon.
+/// Schedules the machine's VIP agent to run after a short random delay.
 pub(super) fn call(machine: usize) {
     with(|sim| {
         let delay = if sim.world.one_in(50) { sim.world.ms(0.1, 4.0) } else { sim.world.ms(0.01, 0.2) };
@@ -161,11 +161,11 @@ fn take_turn(machine: usize, number: u64) {
     let Monitor { keeper, orders, last } = &mut monitor;
     let served = turn(orders, keeper, told).and_then(|()| report(orders, keeper, last));
     if served.is_err() {
-        // Who decides is gone.
+        // The worker has closed its end of the channel.
         keeper.end();
     }
     let due = keeper.due();
-    // Killed in the midst of its turn: what it did after that moment did nothing.
+    // If the agent was killed while running, discard it; its operations since then had no effect.
     let old = with(|sim| {
         let now = sim.executor.now();
         let when =
@@ -193,8 +193,9 @@ fn take_turn(machine: usize, number: u64) {
 }
 
 impl Hold {
-    /// Whatever the keeper does takes a while, and may take long. When it goes on: what others do meanwhile runs nested in
-    /// here and may take longer, which is no pause of this keeper.
+    /// Delay injection point around kernel operations; `long` allows a long pause. Returns the time
+    /// at which the agent resumes. Other processes run nested in this call and may overrun that
+    /// time, which does not count as a pause of this agent.
     fn pass(&self, long: bool) -> Time {
         let until = with(|sim| {
             let now = sim.executor.now();
@@ -218,7 +219,7 @@ impl Hold {
         until
     }
 
-    /// Nothing comes of it when this keeper was killed meanwhile.
+    /// Applies `act` to the simulation, unless this agent has been killed.
     fn act<T>(&self, act: impl FnOnce(&mut super::Sim) -> T) -> Option<T> {
         with(|sim| (sim.world.machines[self.machine].post.number == self.number).then(|| act(sim)))
     }
@@ -240,7 +241,8 @@ impl Kernel for Hold {
     }
 
     fn open(&mut self, time: Duration) -> io::Result<()> {
-        // A long pause between the reading of the clock and this is what no process can prevent: see docs/cluster.md.
+        // No long pause here: no process can guard against one between reading the clock and this
+        // call (see `docs/cluster.md`).
         let now = self.pass(false);
         let opened = self.act(|sim| {
             let late = sim.world.ms(0.0, 12.0);
@@ -274,7 +276,8 @@ impl Kernel for Hold {
     }
 
     fn drain(&mut self, _: Duration) -> io::Result<()> {
-        // Packets of connections are none of the simulation's: what counts is who is asked for.
+        // Packets of established connections are not simulated, only which machine accepts new
+        // traffic for the VIP.
         self.close();
         Ok(())
     }
@@ -332,7 +335,7 @@ impl Kernel for Hold {
 }
 
 impl super::Sim {
-    /// I2: a guard ends with the lease, and little later.
+    /// Checks I2: the guard closes at most `LATE` after the lease ends.
     fn opened(&mut self, index: usize, end: Time) {
         let machine = &self.world.machines[index];
         let (clock, granted) = (machine.clock, machine.granted);
@@ -343,7 +346,7 @@ impl super::Sim {
         }
     }
 
-    /// I4: nothing leaves without a lease.
+    /// Records a VIP announcement and checks I4: none is sent without a lease.
     fn announced(&mut self, index: usize) {
         let now = self.executor.now();
         let kernel = &self.world.machines[index].kernel;

@@ -1,5 +1,7 @@
-//! Clients whom a limit holds back, on a table that all nodes share and whatever node they meet. I7: the processes that live let through no more than the limit
-//! together, and a share of it more for each that began later, since it knows nothing at first, and for each node that was taken out.
+//! Rate limit workload: clients hit random nodes, which count them in a cluster-wide stick table.
+//!
+//! Invariant I7: the live processes together admit at most the limit, plus one node's share for
+//! each process that started later (its table starts empty) and for each removed node.
 
 use super::with;
 use haproxy_cfg_parser::{Source, SystemWorld, parse};
@@ -7,19 +9,19 @@ use lb_core::table::{Data, Tables};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// How many may pass.
+/// Cluster-wide number of requests that the rate limit admits.
 const LIMIT: u64 = 300;
 
-/// What was let through.
+/// Counts of the requests that the rate limit has admitted.
 #[derive(Default)]
 pub(super) struct Passed {
-    /// By process.
+    /// Admitted requests per process.
     by_life: BTreeMap<usize, u64>,
-    /// The most that those had let through together that lived at the same time.
+    /// Highest total admitted by processes that were alive at the same time.
     pub(super) most: u64,
 }
 
-/// The tables of a process that begins.
+/// Creates the stick tables for a starting process.
 pub(super) fn tables() -> Arc<Tables> {
     let lines = "backend t\n stick-table type string size 10 store gpc0 cluster\n";
     let world = SystemWorld::default();
@@ -27,7 +29,7 @@ pub(super) fn tables() -> Arc<Tables> {
     Arc::new(Tables::succeed(&config, None))
 }
 
-/// A client comes now and then, until the end.
+/// Sends one request to a random node and schedules the next, until the run ends.
 pub(super) fn work() {
     with(|sim| {
         let machine = sim.world.random.usize(..sim.world.machines.len());

@@ -1,4 +1,5 @@
-//! A machine: its clocks, its disk, its kernel, and the process on it, which dies and is started again.
+//! A simulated machine: its clocks, disk and kernel, and the lb process, which can be killed and
+//! restarted.
 
 use super::disk::{self, Disk};
 use super::executor::Time;
@@ -22,7 +23,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// A clock that only goes on, at its own rate.
+/// A monotonic clock with its own offset and drift.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     offset: u64,
@@ -31,19 +32,19 @@ pub(super) struct Clock {
 
 impl Clock {
     pub(super) fn new(random: &mut fastrand::Rng) -> Self {
-        // 9 % between the slowest and the fastest.
+        // The slowest and the fastest rate differ by 9%.
         let rate = 0.957 + random.f64() * 0.086;
         let ends = [0.957, 1.043];
         let rate = if random.bool() { ends[random.usize(..2)] } else { rate };
         Self { offset: random.u64(1_000..1_000_000) * 1000 * MS, rate }
     }
 
-    /// What it says at a time.
+    /// Returns this clock's reading at the global simulation time `time`.
     pub(super) fn at(&self, time: Time) -> Moment {
         Duration::from_nanos(self.offset + (time as f64 * self.rate) as u64)
     }
 
-    /// The first time at which it says so.
+    /// Returns the earliest global simulation time at which this clock reads at least `moment`.
     pub(super) fn when(&self, moment: Moment) -> Time {
         let since = u64::try_from(moment.as_nanos()).unwrap_or(u64::MAX).saturating_sub(self.offset);
         let mut time = (since as f64 / self.rate) as Time;
@@ -54,31 +55,31 @@ impl Clock {
     }
 }
 
-/// One of them.
+/// State of one simulated machine.
 pub(super) struct Machine {
     pub(super) member: Member,
     pub(super) clock: Clock,
-    /// Seconds by which the clock on its wall was set.
+    /// Offset of the machine's wall clock, in seconds.
     pub(super) wall: u64,
     pub(super) disk: Disk,
     pub(super) kernel: Machinery,
     pub(super) post: Post,
-    /// The process.
+    /// Executor ID of the worker process, if it is running.
     pub(super) life: Option<usize>,
     pub(super) node: Weak<Node>,
     pub(super) orders: Option<mpsc::Sender<Order>>,
     pub(super) view: Option<watch::Receiver<Option<View>>>,
     pub(super) open: Option<Open>,
-    /// The tables that its process shares, where clients come.
+    /// The process's replicated stick tables, if the rate limit workload is enabled.
     pub(super) tables: Option<Arc<Tables>>,
     pub(super) election: (Duration, Duration),
     pub(super) listed: Vec<Member>,
     pub(super) preferred: Vec<String>,
-    /// Until when, by its clock, its holder has asked for the guard to be open.
+    /// Latest guard deadline that the VIP state machine has requested, on this machine's clock.
     pub(super) granted: Option<Moment>,
-    /// It was told to stop.
+    /// Whether a graceful stop has been requested.
     pub(super) stopping: bool,
-    /// It is no part of the cluster (any more).
+    /// Whether the machine is outside the cluster: not yet added, or removed.
     pub(super) outside: bool,
 }
 
@@ -120,13 +121,13 @@ impl Machine {
         self.status().is_some_and(|status| status.role == Role::Leader && status.settled)
     }
 
-    /// It runs, and keeps silent.
+    /// Returns whether the process is running but still in its startup quarantine.
     pub(super) fn is_in_quarantine(&self) -> bool {
         self.life.is_some() && self.node.strong_count() == 0
     }
 }
 
-/// Starts the process.
+/// Starts the lb process on `machine`, unless it is already running.
 pub(super) fn start(machine: usize) {
     static IDENTITY: OnceLock<Identity> = OnceLock::new();
     let identity = IDENTITY.get_or_init(|| {
@@ -182,11 +183,12 @@ pub(super) fn start(machine: usize) {
     let (shown, view) = watch::channel(None);
     let (writer, work) = Writer::new();
     let mut beginning = Beginning::new(&settings, Box::new(hands), None, shown);
-    // Rule 8: a witness never holds.
+    // Safety rule 8: a witness never holds VIPs. With the rule disabled, it is treated as a normal
+    // node.
     beginning.witness &= !super::is_without(8);
     let mut basis = Basis::new(settings, contents).unwrap_or_else(|error| unreachable!("{error}"));
     let config = Arc::make_mut(&mut basis.config);
-    // Few entries are many here.
+    // Snapshot after very few entries, so that short runs exercise log compaction.
     config.snapshot_policy = SnapshotPolicy::LogsSinceLast(12);
     config.max_in_snapshot_log_to_keep = 3;
     let run = async move {
@@ -214,7 +216,7 @@ pub(super) fn start(machine: usize) {
     });
 }
 
-/// The process has come to its end by itself.
+/// Cleans up after a process that has exited on its own.
 fn end(machine: usize, life: usize) {
     if with(|sim| sim.world.machines[machine].life == Some(life)) {
         with(|sim| sim.note(|| format!("{machine} has ended")));
@@ -222,7 +224,7 @@ fn end(machine: usize, life: usize) {
     }
 }
 
-/// The worker's process ends at once. The keeper sees that, and cleans up.
+/// Kills the worker process. The VIP agent detects this and releases the VIP.
 pub(super) fn kill(machine: usize) {
     let gone = with(|sim| {
         let finishes = sim.world.random.bool();
@@ -238,7 +240,7 @@ pub(super) fn kill(machine: usize) {
     kernel::call(machine);
 }
 
-/// Worker and keeper end at once: what the kernel has stays.
+/// Kills both the worker and the VIP agent, leaving the kernel state in place.
 pub(super) fn kill_all(machine: usize) {
     let monitor = with(|sim| {
         sim.note(|| format!("{machine}'s keeper is killed"));
@@ -248,7 +250,7 @@ pub(super) fn kill_all(machine: usize) {
     drop(monitor);
 }
 
-/// The machine is switched off.
+/// Simulates a power loss: kills all processes and clears the kernel state.
 pub(super) fn reset(machine: usize) {
     kill_all(machine);
     with(|sim| sim.world.machines[machine].kernel.reset());

@@ -1,14 +1,17 @@
-//! A simulation of a whole cluster, from one number: the code of this crate, from Raft down to the keeper, on a clock,
-//! disks, a network and kernels that are made up, with misfortune drawn by lot.
+//! Deterministic simulation of a whole cluster. It runs this crate's code, from Raft down to the
+//! VIP agent, on simulated clocks, disks, network and kernels, with faults drawn from a seed.
 //!
-//! What is real: openraft and this crate's [`raft`](crate::raft), the loop of [`cluster`](crate::cluster), and of
-//! [`vip`](crate::vip) the holder, lease, preference, grip, the keeper and the way to it. What is not: threads and timers
-//! ([`executor`], [`runtime`]), TCP and TLS ([`network`]), the file ([`disk`]) and the kernel ([`kernel`]). Nodes do
-//! without shared health, whose results come from the engine: [`health`](crate::health) has a simulation of its own.
+//! The real code under test is openraft, this crate's [`raft`](crate::raft), the event loop of
+//! [`cluster`](crate::cluster) and, from [`vip`](crate::vip), the VIP state machine, lease, node
+//! preference, VIP backend, VIP agent and the agent's channel. Simulated are threads and timers
+//! ([`executor`], [`runtime`]), TCP and TLS ([`network`]), the log file ([`disk`]) and the kernel
+//! ([`kernel`]). Shared health checks are disabled, because their results come from the engine;
+//! [`health`](crate::health) has its own simulation.
 //!
-//! A process makes no step while another makes one, unless it is paused in the midst of it: then the world goes on
-//! around it. Each machine's clock has its own rate. Nothing else tells time: the same seed is the same story, step by
-//! step. `LB_SIM_SEED=7 LB_SIM_COUNT=1 LB_SIM_TRACE=1` tells it.
+//! Only one process runs at a time. If it is paused in the middle of a step, the rest of the
+//! simulation runs nested inside that step. Each machine's clock has its own rate, and there is no
+//! other time source, so a seed always replays identically.
+//! `LB_SIM_SEED=7 LB_SIM_COUNT=1 LB_SIM_TRACE=1` prints the trace of one seed.
 
 mod coverage;
 mod disk;
@@ -38,18 +41,18 @@ use std::sync::OnceLock;
 use std::time::{Duration, Instant, SystemTime};
 use world::World;
 
-/// All of it.
+/// Complete state of one simulation run.
 struct Sim {
     executor: Executor,
     world: World,
 }
 
-/// What the clocks say, to whom asks while the simulation is looked at.
+/// Cached clock readings, which stay readable while `SIM` is borrowed.
 #[derive(Clone, Copy)]
 struct Hands {
-    /// True time.
+    /// Global simulation time.
     now: Time,
-    /// The clock of the machine at its step.
+    /// Monotonic clock of the machine that is currently running.
     local: Duration,
     without: Option<u8>,
 }
@@ -59,7 +62,8 @@ thread_local! {
     static HANDS: Cell<Option<Hands>> = const { Cell::new(None) };
 }
 
-/// Looks at the simulation that this thread runs. Nothing that may be polled or dropped in there.
+/// Calls the closure with this thread's simulation. The closure must not poll or drop futures,
+/// which would borrow the simulation again.
 fn with<T>(look: impl FnOnce(&mut Sim) -> T) -> T {
     try_with(look).unwrap_or_else(|| unreachable!("this thread simulates nothing"))
 }
@@ -75,13 +79,14 @@ fn try_with<T>(look: impl FnOnce(&mut Sim) -> T) -> Option<T> {
     looked.ok().flatten()
 }
 
-/// Puts a simulation at this thread, and gives the one that was there.
+/// Installs a simulation on this thread and returns the previous one.
 fn put(next: Option<Sim>) -> Option<Sim> {
     HANDS.set(next.as_ref().map(Sim::hands));
     SIM.with(|sim| sim.replace(next))
 }
 
-/// Asks as if a machine were at its step.
+/// Calls the closure with the current time read from `clock`, as if that clock's machine were
+/// running.
 fn as_at<T>(clock: &machine::Clock, ask: impl FnOnce() -> T) -> T {
     let before = HANDS.get();
     HANDS.set(before.map(|hands| Hands { local: clock.at(hands.now), ..hands }));
@@ -90,12 +95,13 @@ fn as_at<T>(clock: &machine::Clock, ask: impl FnOnce() -> T) -> T {
     answer
 }
 
-/// Lets the world go on until a time.
+/// Runs the simulation until the given time.
 fn run(until: Time) {
     executor::run(until, &|look| with(|sim| look(&mut sim.executor)));
 }
 
-/// The same, for a process that is paused until then: it goes on at once when misfortune is over.
+/// Runs the rest of the simulation while the calling process is paused. Returns at `until`, or as
+/// soon as fault injection ends.
 fn pause(until: Time) {
     loop {
         let (now, calm) = with(|sim| (sim.executor.now(), sim.world.calm));
@@ -106,23 +112,23 @@ fn pause(until: Time) {
     }
 }
 
-/// Where all clocks begin.
+/// Returns the `Instant` that serves as the epoch of all simulated clocks.
 fn base() -> Instant {
     static BASE: OnceLock<Instant> = OnceLock::new();
     *BASE.get_or_init(Instant::now)
 }
 
-/// The clock of the machine at its step. None: this thread simulates nothing.
+/// Returns the running machine's current time, or `None` if this thread is not simulating.
 pub(crate) fn now() -> Option<Instant> {
     monotonic().map(|now| base() + now)
 }
 
-/// The same, as a kernel counts.
+/// Returns the running machine's monotonic clock, or `None` if this thread is not simulating.
 pub(crate) fn monotonic() -> Option<Duration> {
     HANDS.get().map(|hands| hands.local)
 }
 
-/// The clock on its wall.
+/// Returns the running machine's wall-clock time, or `None` if this thread is not simulating.
 pub(crate) fn time_of_day() -> Option<SystemTime> {
     try_with(|sim| {
         let set = sim.executor.machine().map_or(0, |machine| sim.world.machines[machine].wall);
@@ -130,12 +136,12 @@ pub(crate) fn time_of_day() -> Option<SystemTime> {
     })
 }
 
-/// Waits by that machine's clock. None: this thread simulates nothing.
+/// Returns a timer on the running machine's clock, or `None` if this thread is not simulating.
 pub(crate) fn sleep(time: Duration) -> Option<Sleep> {
     now().map(|now| Sleep::until(now + time))
 }
 
-/// What comes of a future, if it is ready before the other.
+/// Returns the output of `future`, or `None` if `limit` expires first.
 pub(crate) async fn before<F: Future>(limit: Sleep, future: F) -> Option<F::Output> {
     executor::before(limit, future).await
 }

@@ -1,4 +1,4 @@
-//! A network: it carries requests and answers, each on its own, late, in any order, or not at all.
+//! Simulated network, which delays, reorders and drops requests and responses independently.
 
 use super::executor::Time;
 use super::{Sim, with};
@@ -18,7 +18,7 @@ type Answer = Result<Vec<u8>, Error>;
 type Answering =
     dyn Fn(Member, Vec<u8>) -> Pin<Box<dyn Future<Output = Result<Vec<u8>, String>> + Send>> + Send + Sync;
 
-/// A process that answers.
+/// Server endpoint of a process that accepts peer requests.
 pub(super) struct Open {
     life: usize,
     roster: Roster,
@@ -26,14 +26,14 @@ pub(super) struct Open {
     answering: Arc<Answering>,
 }
 
-/// What is between machines.
+/// Network faults and outstanding requests.
 #[derive(Default)]
 pub(super) struct Network {
-    /// From whom to whom nothing comes, and until when.
+    /// Links that are cut, keyed by `(from, to)`, with the time at which each heals.
     pub(super) cut: BTreeMap<(usize, usize), Time>,
-    /// An in so many messages is lost; 0: none.
+    /// One in this many messages is lost; 0 disables loss.
     pub(super) loses: u32,
-    /// An in so many is late; 0: none.
+    /// One in this many messages is delayed; 0 disables delays.
     pub(super) delays: u32,
     waiting: BTreeMap<u64, oneshot::Sender<Answer>>,
     asked: u64,
@@ -50,7 +50,7 @@ impl Network {
 }
 
 impl Sim {
-    /// When a message that is sent now arrives. None: never.
+    /// Returns the arrival time of a message sent now, or `None` if it is dropped.
     fn carry(&mut self, from: usize, to: usize) -> Option<Time> {
         let now = self.executor.now();
         let (loses, delays) = (self.world.network.loses, self.world.network.delays);
@@ -70,7 +70,7 @@ impl Sim {
         Some(now + time)
     }
 
-    /// Brings an answer back.
+    /// Sends the response to request `number` over the simulated network.
     fn answer(&mut self, from: usize, to: usize, number: u64, answer: Answer) {
         if let Some(at) = self.carry(from, to) {
             self.executor.at(at, move || {
@@ -83,7 +83,7 @@ impl Sim {
     }
 }
 
-/// Answers whoever asks a process, until it ends.
+/// Registers `service` to handle the process's peer requests until the process exits.
 pub(super) fn open(
     machine: usize,
     life: usize,
@@ -102,7 +102,7 @@ pub(super) fn open(
     std::future::pending()
 }
 
-/// Takes the place of a link's call.
+/// Sends a request to `peer` over the simulated network, in place of the real transport.
 pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: Duration) -> Answer {
     let (told, answer) = oneshot::channel();
     let number = with(|sim| {
@@ -136,7 +136,7 @@ pub(crate) async fn call(caller: &Caller, peer: &Member, request: &[u8], limit: 
     }
 }
 
-/// Nobody waits for an answer when it is dropped.
+/// Removes an outstanding request on drop, so that a late response is discarded.
 struct Waiting(u64);
 
 impl Drop for Waiting {
@@ -146,7 +146,8 @@ impl Drop for Waiting {
     }
 }
 
-/// What a server does with what arrives, up to its handler (`transport::server`).
+/// Delivers a request, performing the checks that `transport::server` makes before it calls the
+/// handler.
 fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], request: Vec<u8>) {
     with(|sim| {
         let Some(open) = &sim.world.machines[to].open else {
@@ -157,7 +158,7 @@ fn arrive(from: usize, to: usize, number: u64, caller: &Member, terms: &[u8], re
             let closed = io::Error::from(io::ErrorKind::ConnectionReset);
             return sim.answer(to, from, number, Err(closed.into()));
         };
-        // Rule 7: all have the same terms.
+        // Safety rule 7: all nodes must have the same settings fingerprint.
         if open.terms != terms {
             sim.world.coverage.count("other terms refused");
             if sim.world.telling.without != Some(7) {

@@ -1,5 +1,7 @@
-//! What people do meanwhile: they change things, read them, and take nodes in. I5: what was acknowledged is never lost.
-//! I6: who reads behind a barrier reads all that was acknowledged before.
+//! Operator workload: proposes changes, reads them back and adds nodes.
+//!
+//! Invariant I5: an acknowledged change is never lost. Invariant I6: a read after a read barrier
+//! includes every change acknowledged before it.
 
 use super::with;
 use crate::cluster::Order;
@@ -10,7 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::oneshot;
 
-/// Works on, until the end.
+/// Performs one random operator action and schedules the next, until the run ends.
 pub(super) fn work() {
     let what = with(|sim| sim.world.random.u32(..10));
     match what {
@@ -24,7 +26,7 @@ pub(super) fn work() {
     });
 }
 
-/// A node that is there, and its process.
+/// Picks a random machine and returns its process and Raft node, if it is running one.
 pub(super) fn any() -> Option<(usize, Arc<Node>)> {
     with(|sim| {
         let machine = sim.world.random.usize(..sim.world.machines.len());
@@ -33,7 +35,7 @@ pub(super) fn any() -> Option<(usize, Arc<Node>)> {
     })
 }
 
-/// A change of a server of its own, which no other makes void.
+/// Builds a weight change for a unique server, so that no later change supersedes it.
 fn proposal(number: u32) -> Proposal {
     Proposal {
         id: RequestId { node: NodeId(0), life: 0, number: number.into() },
@@ -86,7 +88,7 @@ fn read() {
     });
 }
 
-/// A change that a node does not know.
+/// Returns the first of the change `numbers` that `node` has not applied.
 pub(super) fn missing(node: &Node, numbers: &[u32]) -> Option<u32> {
     let state = node.state();
     let known: BTreeSet<u32> = state
@@ -101,7 +103,7 @@ pub(super) fn missing(node: &Node, numbers: &[u32]) -> Option<u32> {
     numbers.iter().copied().find(|number| !known.contains(number))
 }
 
-/// Takes an emptied node in, or one that is new.
+/// Adds the pending new or wiped node to the cluster, if there is one.
 fn admit() {
     with(|sim| {
         let Some(to_admit) = sim.world.to_admit else { return };

@@ -1,5 +1,5 @@
-//! Timers and tasks of the simulation, and openraft's runtime on them. On a thread that simulates nothing it is tokio's,
-//! for the tests that run real nodes.
+//! Simulated timers and tasks, and an openraft runtime built on them. On a thread that is not
+//! simulating, the runtime delegates to tokio, for tests that run real nodes.
 
 use super::executor::Key;
 use super::{base, now, try_with, with};
@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 type Tokio = openraft::impls::TokioRuntime;
 
-/// Waits until an instant of the clock of the machine that polls it.
+/// Future that completes at an instant on the clock of the machine that polls it.
 #[derive(Debug)]
 pub struct Sleep {
     until: Instant,
@@ -63,12 +63,12 @@ impl Drop for Sleep {
     }
 }
 
-/// Has the process at its step run another task. None: it is no process.
+/// Spawns a task in the running process. Returns `None` if no process is running.
 fn spawn(future: impl Future<Output = ()> + Send + 'static) -> Option<u64> {
     with(|sim| Some(sim.executor.spawn(sim.executor.current()?, Box::pin(future))))
 }
 
-/// Tasks that end with it.
+/// A set of tasks that are aborted on drop.
 #[derive(Default)]
 pub(crate) struct Tasks(Vec<(u64, oneshot::Receiver<()>)>);
 
@@ -82,7 +82,7 @@ impl Tasks {
         self.0.extend(task.map(|task| (task, end)));
     }
 
-    /// Waits for the end of one. None: there is none.
+    /// Waits for one task to finish. Returns `None` if the set is empty.
     pub(crate) async fn join_next(&mut self) -> Option<()> {
         if self.0.is_empty() {
             return None;
@@ -106,41 +106,41 @@ impl Drop for Tasks {
     }
 }
 
-/// openraft's runtime.
+/// openraft's `AsyncRuntime` for tests: simulated inside a simulation, tokio otherwise.
 #[derive(Debug)]
 pub struct Runtime(Tokio);
 
-/// An instant of it.
+/// Instant type for openraft, read from the simulated clock when there is one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(Instant);
 
-/// A task that is no more, or panicked.
+/// Join error of a task that was cancelled or, if the flag is set, panicked.
 #[derive(Debug)]
 pub struct Lost(bool);
 
-/// It took too long.
+/// Error returned when a timeout expires.
 #[derive(Debug)]
 pub struct Late;
 
-/// The end of a task.
+/// Join handle of a tokio or simulated task.
 pub enum Handle<T> {
     Tokio(tokio::task::JoinHandle<T>),
     Here(oneshot::Receiver<T>),
 }
 
-/// A timer.
+/// A tokio or simulated timer.
 pub enum Timer {
     Tokio(Pin<Box<tokio::time::Sleep>>),
     Here(Sleep),
 }
 
-/// A future and a timer.
+/// A future with a timeout.
 pub struct Limited<F> {
     future: Pin<Box<F>>,
     timer: Timer,
 }
 
-/// Numbers drawn by lot.
+/// Random number generator for openraft, derived from the simulation's seed.
 pub struct Lot(fastrand::Rng);
 
 impl Runtime {

@@ -1,4 +1,4 @@
-//! A story from its beginning to its end, and the judgement on it.
+//! One simulation run from start to finish, with the final liveness and durability checks.
 
 use super::coverage::Coverage;
 use super::machine::{self, Machine};
@@ -6,23 +6,24 @@ use super::world::{ELECTION, MS, Telling, begin};
 use super::{faults, history, limits, operator, put, run, try_with, with};
 use crate::state::Member;
 
-/// When misfortune begins, how long it lasts, and within which all is well after it: 5 E.
+/// Start of fault injection. Faults last for `LASTS`, and the cluster must then recover within
+/// `SETTLES`, five maximum election timeouts.
 const BEGINS: u64 = 900 * MS;
 const LASTS: u64 = 3500 * MS;
 const SETTLES: u64 = 5 * ELECTION.1.as_nanos() as u64;
 
-/// What came of it.
+/// Result of one simulation run.
 pub(super) struct Story {
     pub(super) broken: Option<String>,
     pub(super) coverage: Coverage,
     pub(super) trace: Vec<String>,
-    /// How many acts people have heard of, where that was written down.
+    /// Number of operations of the linearizability workload that received a response.
     pub(super) heard: usize,
-    /// How many clients were let through at most, where they came.
+    /// Peak number of requests admitted by the rate limit workload.
     pub(super) passed: u64,
 }
 
-/// Tells it.
+/// Runs one simulation and returns its result.
 pub(super) fn tell(telling: Telling) -> Story {
     let before = put(Some(begin(telling)));
     assert!(before.is_none(), "a simulation in a simulation");
@@ -44,7 +45,7 @@ pub(super) fn tell(telling: Telling) -> Story {
     });
     go_on(at + LASTS);
     faults::end();
-    // Who was just started keeps silent first.
+    // Wait for freshly restarted nodes to leave their startup quarantine.
     let silent = |sim: &mut super::Sim| sim.world.machines.iter().any(Machine::is_in_quarantine);
     while with(|sim| sim.executor.now() < at + LASTS + 1500 * MS && silent(sim) && sim.world.broken.is_none())
     {
@@ -77,7 +78,7 @@ pub(super) fn tell(telling: Telling) -> Story {
     }
 }
 
-/// Goes on until a time, or until something is broken.
+/// Runs the simulation until the given time or the first invariant violation.
 fn go_on(until: u64) {
     loop {
         let (now, broken) = with(|sim| {
@@ -94,7 +95,8 @@ fn go_on(until: u64) {
     }
 }
 
-/// Who takes part, and starts them. True: it is a long story.
+/// Creates the machines and schedules their start. Returns `true` for a long run, which also tests
+/// preferred nodes.
 fn people() -> bool {
     let (count, long) = with(|sim| {
         let world = &mut sim.world;
@@ -134,7 +136,7 @@ fn people() -> bool {
 }
 
 impl super::Sim {
-    /// What is worth knowing now and then.
+    /// Samples the cluster's state periodically for the coverage counters.
     fn look_around(&mut self) {
         let leads = |machine: &Machine| machine.member.witness && machine.leads();
         if self.world.machines.iter().any(leads) {
@@ -149,7 +151,8 @@ impl super::Sim {
     }
 }
 
-/// Liveness: one holder, which is fit and which neighbours know; and it knows all that was acknowledged.
+/// Checks liveness: exactly one healthy VIP holder, to which neighbours send traffic and which has
+/// every acknowledged change.
 fn judge() {
     if with(|sim| sim.world.broken.is_some()) {
         return;
@@ -174,8 +177,9 @@ fn judge() {
     }
 }
 
-/// The preferred node has the addresses again. Misfortune lasts less than the first wait, so no move has doubled that yet, and who is
-/// second best gets nothing meanwhile.
+/// Checks that the preferred node holds the VIPs again. Faults last less than the initial failback
+/// delay, so no earlier move has doubled that delay, and the second choice does not get the VIPs in
+/// the meantime.
 fn preferred() {
     with(|sim| {
         let now = sim.executor.now();

@@ -12,7 +12,8 @@ fn number(name: &str) -> Option<u64> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// Tells many stories, on all processors. The first that breaks something ends it.
+/// Runs the seeds in parallel on all CPUs. Returns the total coverage and the lowest seed that
+/// violates an invariant, if any.
 fn all(seeds: Range<u64>, without: Option<u8>) -> (Coverage, Option<(u64, String)>) {
     let next = AtomicU64::new(seeds.start);
     let end = AtomicU64::new(seeds.end);
@@ -45,7 +46,7 @@ fn traced(seed: u64, without: Option<u8>) -> Story {
     tell(Telling { seed, traced: true, without, ..Telling::default() })
 }
 
-/// 200 seeds, or as many as `LB_SIM_COUNT` says, from `LB_SIM_SEED` on.
+/// Checks the invariants on `LB_SIM_COUNT` seeds (default 200), starting at `LB_SIM_SEED`.
 #[test]
 fn nothing_is_broken_whatever_happens() {
     let (first, count) = (number("LB_SIM_SEED").unwrap_or(0), number("LB_SIM_COUNT").unwrap_or(200));
@@ -79,8 +80,8 @@ fn a_seed_tells_the_same_story_twice() {
     }
 }
 
-/// Who changes and looks at the same things by all nodes, whatever happens to them, sees what one alone could have seen. 11
-/// seeds, or as many as `LB_SIM_COUNT` says, from `LB_SIM_SEED` on.
+/// Concurrent reads and writes through all nodes stay linearizable under faults. Runs
+/// `LB_SIM_COUNT` seeds (default 11), starting at `LB_SIM_SEED`.
 #[test]
 fn what_many_see_at_once_could_be_seen_in_turn() {
     let (first, count) = (number("LB_SIM_SEED").unwrap_or(5000), number("LB_SIM_COUNT").unwrap_or(11));
@@ -93,8 +94,8 @@ fn what_many_see_at_once_could_be_seen_in_turn() {
     assert!(heard as u64 > count * 30, "{heard} acts in {count} stories");
 }
 
-/// A limit holds for all nodes together, whatever happens to them, and most of it is used. 10 seeds, or as many as `LB_SIM_COUNT` says,
-/// from `LB_SIM_SEED` on.
+/// A cluster-wide rate limit holds under faults, and most of it can be used. Runs `LB_SIM_COUNT`
+/// seeds (default 10), starting at `LB_SIM_SEED`.
 #[test]
 fn nothing_has_nodes_let_through_more_than_a_limit() {
     let (first, count) = (number("LB_SIM_SEED").unwrap_or(7000), number("LB_SIM_COUNT").unwrap_or(10));
@@ -108,7 +109,7 @@ fn nothing_has_nodes_let_through_more_than_a_limit() {
     assert!(passed / count > 200, "{}", passed / count);
 }
 
-/// What time of day it is matters to nothing.
+/// Changing a machine's wall clock has no effect on the trace.
 #[test]
 fn clocks_on_walls_change_no_story() {
     for seed in 20..26 {
@@ -118,7 +119,8 @@ fn clocks_on_walls_change_no_story() {
     }
 }
 
-/// Tests of the tests: what the rules of the protocol forbid is found out, by the first seed that comes to it.
+/// Tests the simulator itself: with safety rule `rule` disabled, some seed must violate an
+/// invariant.
 fn missed(rule: u8, first: u64) {
     let seeds = first..first + number("LB_SIM_COUNT").unwrap_or(1000);
     let (_, broken) = all(seeds, Some(rule));

@@ -1,4 +1,4 @@
-//! What there is, and what is looked at all the time: the invariants.
+//! State of the simulated environment, and the invariant checks that run continuously.
 
 use super::coverage::Coverage;
 use super::executor::{Executor, Time};
@@ -11,67 +11,67 @@ use crate::state::NodeId;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A millisecond of true time.
+/// One millisecond of global simulation time.
 pub(super) const MS: Time = 1_000_000;
-/// The shortest and the longest election timeout.
+/// Minimum and maximum election timeout.
 pub(super) const ELECTION: (Duration, Duration) = (Duration::from_millis(75), Duration::from_millis(300));
-/// A guard may be open so long after its lease.
+/// Maximum time that a guard may stay open after its lease has ended.
 pub(super) const LATE: Duration = Duration::from_millis(15);
 
-/// How a story is told.
+/// Options of one simulation run.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Telling {
-    /// The number that all else comes from.
+    /// Seed from which all random choices are derived.
     pub(super) seed: u64,
-    /// The rule of the protocol that is left out, to see that it is missed.
+    /// Safety rule to disable, to verify that the simulation detects its absence.
     pub(super) without: Option<u8>,
-    /// All that happens is written down.
+    /// Whether to record a trace of all events.
     pub(super) traced: bool,
-    /// Clocks on walls are left alone.
+    /// Whether to ignore the fault that changes wall clocks.
     pub(super) untouched_walls: bool,
-    /// People change and look at the same things by all nodes, and all that they see is written down.
+    /// Whether to run the linearizability workload.
     pub(super) recorded: bool,
-    /// Clients come to all nodes, which a limit holds back.
+    /// Whether to run the rate limit workload.
     pub(super) counted: bool,
 }
 
-/// Machines, what is between them, and what was seen of it.
+/// The simulated machines and network, and the observations used to check invariants.
 pub(super) struct World {
     pub(super) telling: Telling,
     pub(super) random: fastrand::Rng,
     pub(super) machines: Vec<Machine>,
     pub(super) network: Network,
     pub(super) coverage: Coverage,
-    /// Misfortune is over.
+    /// Whether fault injection has ended.
     pub(super) calm: bool,
-    /// What was broken first.
+    /// Description of the first invariant violation.
     pub(super) broken: Option<String>,
-    /// The last acquisition: its term, and whose.
+    /// Term and machine of the last VIP acquisition.
     pub(super) acquired: Option<(u64, usize)>,
-    /// Whom neighbours send packets for the address to.
+    /// Machine to which neighbours currently send the VIP's traffic.
     pub(super) neighbour: Option<usize>,
-    /// Changes that were acknowledged.
+    /// Acknowledged changes by number, with the time of acknowledgement.
     pub(super) acknowledged: BTreeMap<u32, Time>,
     pub(super) proposed: u32,
     pub(super) history: History,
     pub(super) passed: Passed,
-    /// An emptied machine that is to be taken in again, or one that is to join.
+    /// A new or wiped machine that is waiting to be added to the cluster.
     pub(super) to_admit: Option<usize>,
-    /// Nodes by their ids.
+    /// Machine index for each Raft node ID.
     pub(super) ids: BTreeMap<NodeId, usize>,
-    /// Machines that were taken out.
+    /// Machines that were removed from the cluster.
     pub(super) removed: Vec<usize>,
-    /// How many nodes the cluster was created of.
+    /// Number of nodes that the cluster started with.
     pub(super) founders: usize,
     pub(super) trace: Vec<String>,
 }
 
-/// True when the simulation leaves out a rule.
+/// Returns whether the simulation has disabled safety rule `rule`.
 pub(crate) fn is_without(rule: u8) -> bool {
     super::HANDS.get().is_some_and(|hands| hands.without == Some(rule))
 }
 
-/// Takes in what a node tells its operator. False: this thread simulates nothing.
+/// Adds a node's log message to the trace. Returns `false` if this thread is not simulating.
 pub(crate) fn tell(text: &str) -> bool {
     try_with(|sim| {
         if sim.world.telling.traced {
@@ -85,7 +85,7 @@ pub(crate) fn tell(text: &str) -> bool {
 }
 
 impl Sim {
-    /// Writes down what happens.
+    /// Appends a line to the trace, if tracing is enabled.
     pub(super) fn note(&mut self, what: impl FnOnce() -> String) {
         if self.world.telling.traced {
             let (at, steps) = (self.executor.now(), self.executor.steps());
@@ -97,7 +97,7 @@ impl Sim {
         }
     }
 
-    /// An invariant does not hold.
+    /// Records an invariant violation. Only the first becomes the run's result.
     pub(super) fn broke(&mut self, what: String) {
         self.note(|| format!("BROKEN: {what}"));
         if self.world.broken.is_none() {
@@ -105,7 +105,8 @@ impl Sim {
         }
     }
 
-    /// I1: at most one answers. Called whenever one may have begun to.
+    /// Checks I1: at most one machine serves the VIP. Called whenever a machine may have started to
+    /// serve it.
     pub(super) fn look(&mut self) {
         let now = self.executor.now();
         let answering = self.world.answering(now);
@@ -124,18 +125,18 @@ impl World {
         all.filter(|(_, machine)| machine.kernel.answers(now)).map(|(index, _)| index).collect()
     }
 
-    /// Between two numbers of milliseconds.
+    /// Returns a random duration between `least` and `most` milliseconds.
     pub(super) fn ms(&mut self, least: f64, most: f64) -> Time {
         ((least + self.random.f64() * (most - least)) * MS as f64) as Time
     }
 
-    /// True once in so many times.
+    /// Returns `true` with probability `1 / times`.
     pub(super) fn one_in(&mut self, times: u32) -> bool {
         self.random.u32(..times) == 0
     }
 }
 
-/// A simulation at its beginning.
+/// Creates a simulation with no machines yet.
 pub(super) fn begin(telling: Telling) -> Sim {
     let random = fastrand::Rng::with_seed(telling.seed);
     let world = World {

@@ -1,4 +1,4 @@
-//! What happens to disks, links, guards and clocks.
+//! Faults of disks, links, nftables guards and clocks.
 
 use super::start_later;
 use crate::sim::disk::Pace;
@@ -11,12 +11,13 @@ pub(super) fn flush(index: usize) {
     let flushed = with(|sim| {
         let now = sim.executor.now();
         let this = &sim.world.machines[index];
-        // Who is paused then cannot see it: see docs/cluster.md.
+        // Skip the fault if the agent is paused or absent, because it could not react (see
+        // `docs/cluster.md`).
         if this.post.is_busy(now) || this.post.monitor.is_none() {
             return false;
         }
         let holds = sim.holds(index);
-        // Nor who has not started yet, and finds what its earlier life left.
+        // Also skip it while the VIP is left over from a previous process.
         if this.kernel.address > now && !holds {
             return false;
         }
@@ -36,7 +37,7 @@ pub(super) fn flush(index: usize) {
     }
 }
 
-/// Rule 3: an address without a guard is off within 20 ms.
+/// Checks safety rule 3: a VIP whose guard is missing is removed within 20 ms.
 fn look_for_bare(index: usize) {
     with(|sim| {
         let now = sim.executor.now();
@@ -73,7 +74,7 @@ pub(super) fn full_disk(index: usize) {
     });
 }
 
-/// A node whose disk has failed does nothing more in this life.
+/// Restarts the process if Raft has stopped after a disk error, from which a node cannot recover.
 pub(super) fn restart_failed(index: usize) {
     let failed = with(|sim| {
         let status = sim.world.machines[index].status();

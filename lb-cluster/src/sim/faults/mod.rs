@@ -1,4 +1,4 @@
-//! Misfortune, drawn by lot. Whoever holds the addresses meets with more of it than others.
+//! Random fault injection, biased towards the current VIP holder.
 
 mod hardware;
 mod network;
@@ -12,7 +12,7 @@ use people::mend_terms;
 
 type Fault = fn(usize);
 
-/// All kinds, and how often each is drawn.
+/// All faults, with their relative weights.
 const KINDS: &[(u32, Fault)] = &[
     (8, process::kill),
     (5, process::kill_all),
@@ -40,7 +40,8 @@ const KINDS: &[(u32, Fault)] = &[
     (3, process::restart_others),
 ];
 
-/// What this story may meet with: some kinds only, so that one gets often what another never does.
+/// Picks the faults enabled for this run. A random subset lets one run hit a fault often that
+/// another run never sees.
 pub(super) fn kinds() -> Vec<(u32, Fault)> {
     with(|sim| {
         let all = sim.world.one_in(3);
@@ -48,7 +49,7 @@ pub(super) fn kinds() -> Vec<(u32, Fault)> {
     })
 }
 
-/// Goes on with it, until it is over.
+/// Injects one random fault and schedules the next, until fault injection ends.
 pub(super) fn go_on(kinds: Vec<(u32, Fault)>) {
     if with(|sim| sim.world.calm) {
         return;
@@ -107,12 +108,13 @@ fn start_later(index: usize, least: f64, most: f64) {
     });
 }
 
-/// True when what is to be done to a machine would have its lost guard stay lost: nothing prevents that.
+/// Returns whether the machine is exempt from process faults: it is outside the cluster, or its
+/// guard is missing and a fault would keep it missing, which the protocol cannot prevent.
 fn is_spared(index: usize) -> bool {
     with(|sim| sim.world.machines[index].kernel.is_bare() || sim.world.machines[index].outside)
 }
 
-/// It is over: all that was broken is mended.
+/// Ends fault injection, repairs all faults and restarts stopped members.
 pub(super) fn end() {
     let count = with(|sim| {
         sim.world.calm = true;

@@ -1,4 +1,4 @@
-//! What happens to the network.
+//! Network faults: partitions, message loss and delays.
 
 use crate::sim::executor::Time;
 use crate::sim::{Sim, with};
@@ -59,7 +59,7 @@ pub(super) fn weather(_: usize) {
 }
 
 impl Sim {
-    /// Nothing comes from it, and nothing to it.
+    /// Cuts all links to and from a machine for a random time.
     pub(super) fn isolate(&mut self, index: usize, least: f64, most: f64) {
         let until = self.executor.now() + self.world.ms(least, most);
         self.hit(index, "partition", None);

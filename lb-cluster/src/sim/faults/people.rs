@@ -1,4 +1,4 @@
-//! What operators do, and who is a member.
+//! Operator actions injected as faults: step-downs, membership changes and misconfiguration.
 
 use super::{is_spared, start_later};
 use crate::cluster::Order;
@@ -14,7 +14,7 @@ pub(super) fn step_down(index: usize) {
         sim.hit(index, "step down ordered", None);
         sim.order(index, Order::StepDown);
         if sim.world.one_in(3) && !sim.world.machines[index].kernel.is_bare() {
-            // A keeper that is slow to close.
+            // Pause the VIP agent, so that it is slow to close the guard.
             let until = sim.executor.now() + sim.world.ms(5.0, 150.0);
             let post = &mut sim.world.machines[index].post;
             post.paused_until = post.paused_until.max(until);
@@ -22,7 +22,7 @@ pub(super) fn step_down(index: usize) {
     });
 }
 
-/// Just when the lease is about to end.
+/// Requests a step-down just as the node's lease is about to expire.
 pub(super) fn step_down_late(index: usize) {
     with(|sim| {
         let now = sim.executor.now();
@@ -35,7 +35,7 @@ pub(super) fn step_down_late(index: usize) {
     });
 }
 
-/// A disk is lost, and with it the node that was on it: what comes back is a new one.
+/// Wipes a machine's disk, so that it restarts as a new node that must be added again.
 pub(super) fn empty(index: usize) {
     let empties = with(|sim| {
         let this = &sim.world.machines[index];
@@ -53,7 +53,7 @@ pub(super) fn empty(index: usize) {
         with(|sim| {
             let id = sim.world.random.u64(1..);
             let this = &mut sim.world.machines[index];
-            // Rule 9: never the id of before.
+            // Safety rule 9: a node ID is never reused. With the rule disabled, keep the old ID.
             let id = if sim.world.telling.without == Some(9) { this.id().0 } else { id };
             this.disk = Disk::new(id);
         });
@@ -61,7 +61,7 @@ pub(super) fn empty(index: usize) {
     }
 }
 
-/// A machine that was not there before joins.
+/// Starts a spare machine and has it added to the cluster.
 pub(super) fn add(_: usize) {
     let spare = with(|sim| {
         let spare =
@@ -78,7 +78,7 @@ pub(super) fn add(_: usize) {
     }
 }
 
-/// A follower is taken out for good.
+/// Permanently removes a follower from the cluster.
 pub(super) fn remove(index: usize) {
     with(|sim| {
         let Some(leader) = sim.world.machines.iter().position(machine::Machine::leads) else { return };
@@ -113,7 +113,7 @@ pub(super) fn remove(index: usize) {
     });
 }
 
-/// Somebody starts a node with other times.
+/// Restarts a node with election timeouts that differ from the rest of the cluster.
 pub(super) fn other_terms(index: usize) {
     if is_spared(index) || with(|sim| sim.world.machines.iter().any(|machine| machine.election != ELECTION)) {
         return;
@@ -125,7 +125,8 @@ pub(super) fn other_terms(index: usize) {
         let now = sim.executor.now();
         let at = now + sim.world.ms(1500.0, 3500.0);
         sim.executor.at(at, move || mend_terms(index));
-        // It would get the addresses, if anybody listened to it.
+        // Force step-downs, so that the misconfigured node would get the VIPs if its peers accepted
+        // it.
         for _ in 0..4 {
             let at = now + sim.world.ms(1150.0, 2200.0);
             sim.executor.at(at, || {
@@ -137,7 +138,8 @@ pub(super) fn other_terms(index: usize) {
     cut_off_once_it_holds(index);
 }
 
-/// The lease would be longer than the others wait.
+/// Isolates the misconfigured node once it holds the VIP, because its lease would outlast its
+/// peers' election timeout.
 fn cut_off_once_it_holds(index: usize) {
     with(|sim| {
         if sim.world.calm || sim.world.machines[index].election == ELECTION {

@@ -1,4 +1,4 @@
-//! What happens to processes.
+//! Process faults: kills, pauses, resets and graceful stops.
 
 use super::{is_spared, start_later};
 use crate::cluster::Order;
@@ -21,8 +21,8 @@ pub(super) fn kill_all(index: usize) {
     }
 }
 
-/// All but the holder lose their processes and are back at once, and nobody hears the holder any more: those that it has its lease
-/// from do not know of it.
+/// Isolates the VIP holder and quickly restarts all other nodes, so that the voters that granted
+/// its lease have forgotten it.
 pub(super) fn restart_others(_: usize) {
     let others = with(|sim| {
         let holder = sim.world.answering(sim.executor.now()).first().copied()?;
@@ -79,7 +79,7 @@ pub(super) fn pause_keeper(index: usize) {
     });
 }
 
-/// The keeper's process is killed alone: its worker ends by itself, in good order.
+/// Kills only the VIP agent; the worker then shuts down gracefully.
 pub(super) fn kill_keeper(index: usize) {
     if is_spared(index) {
         return;
