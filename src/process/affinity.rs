@@ -1,10 +1,11 @@
-//! Which CPUs a traffic thread runs on (`cpu-map`, manual 3.1).
+//! CPU affinity of the traffic threads (`cpu-map`, HAProxy manual section 3.1).
 
 use haproxy_cfg_parser::model::CpuMap;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
 use nix::unistd::Pid;
 
-/// CPUs that this process may run on: the default of `nbthread`, up to [`lb_core::thread::MAX_THREADS`].
+/// Returns the number of CPUs that this process may use, capped at
+/// [`lb_core::thread::MAX_THREADS`]. This is the default for `nbthread`.
 pub(crate) fn usable_cpus() -> usize {
     let count = sched_getaffinity(Pid::from_raw(0))
         .map(|set| (0..CpuSet::count()).filter(|&cpu| set.is_set(cpu).unwrap_or(false)).count())
@@ -12,7 +13,7 @@ pub(crate) fn usable_cpus() -> usize {
     count.clamp(1, lb_core::thread::MAX_THREADS)
 }
 
-/// The CPUs of one thread, counted from 1. Later lines replace earlier ones.
+/// Returns the CPUs of a thread, numbered from 1. Later `cpu-map` lines override earlier ones.
 fn cpus(maps: &[CpuMap], thread: u32) -> Option<&[u32]> {
     let map = maps.iter().rev().find(|map| (map.first..=map.last).contains(&thread))?;
     if map.auto {
@@ -23,17 +24,17 @@ fn cpus(maps: &[CpuMap], thread: u32) -> Option<&[u32]> {
     }
 }
 
-/// Binds the calling thread, which is the traffic thread of this number (from 0), to its CPUs.
+/// Binds the calling thread to the CPUs of traffic thread `thread`, numbered from 0.
 ///
 /// # Errors
-/// The system's, if none of the CPUs exists.
+/// Fails if none of the CPUs exists.
 pub(crate) fn bind(maps: &[CpuMap], thread: usize) -> nix::Result<()> {
     let Some(cpus) = u32::try_from(thread).ok().and_then(|thread| cpus(maps, thread + 1)) else {
         return Ok(());
     };
     let mut set = CpuSet::new();
     for &cpu in cpus {
-        let _ = set.set(cpu as usize); // beyond what a set can hold: no such CPU, as for those that are absent
+        let _ = set.set(cpu as usize); // a CPU beyond the set's capacity is ignored, like any absent CPU
     }
     sched_setaffinity(Pid::from_raw(0), &set)
 }

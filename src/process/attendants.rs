@@ -1,6 +1,8 @@
-//! What a node of a cluster needs privileges for while it runs: an address on an interface, and the command that is told of
-//! moves. Each is a thread of the process that keeps its privileges, and a socket to it; what they do, they know from the
-//! configuration, and the node says when.
+//! Privileged helpers of a cluster node: the VIP agent, the `notify` runner and the `track-script`
+//! runner.
+//!
+//! Each is a thread in the privileged process, connected to the node by a socket. The configuration
+//! fixes the operations that a helper can perform; the node only triggers them.
 
 use super::cannot;
 use crate::cluster::Membership;
@@ -12,29 +14,30 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-/// All that is ready before there are threads.
+/// Sockets and settings of the privileged helpers, prepared before any thread exists.
 #[derive(Default)]
 pub(super) struct Attendants {
-    /// What each group of addresses has.
+    /// Helpers of each VIP group.
     groups: Vec<Group>,
     tracker: Option<(Watch, OwnedFd, Vec<Script>)>,
 }
 
-/// For addresses that one node holds together: the keeper that puts them on interfaces, and the command that is told of moves.
+/// Helpers of one VIP group: the VIP agent, which adds the VIPs to interfaces, and the runner of
+/// the `notify` command.
 struct Group {
     keeper: Option<(Remote, OwnedFd, Linux, Duration)>,
     runner: Option<(Sender, OwnedFd, Command)>,
 }
 
-/// The node's ends.
+/// The cluster node's ends of the helper sockets.
 #[derive(Default)]
 pub(super) struct Ends {
-    /// For each group of addresses.
+    /// Handles to the VIP agent and the `notify` runner of each VIP group.
     pub(super) groups: Vec<(Option<Remote>, Option<Sender>)>,
     pub(super) watch: Option<Watch>,
 }
 
-/// The threads, in a process that is not the node's.
+/// The helper threads, when they run in the monitor process.
 #[derive(Default)]
 pub(crate) struct Threads {
     keepers: Vec<Service>,
@@ -71,10 +74,10 @@ fn no_pair(error: io::Error) -> String {
 }
 
 impl Attendants {
-    /// Opens what needs privileges; nothing changes yet.
+    /// Opens the privileged resources without changing any system state.
     ///
     /// # Errors
-    /// What is not there or not permitted.
+    /// Fails if a resource is missing or access is denied.
     pub(super) fn new(membership: &Membership) -> Result<Self, String> {
         let groups = (0..membership.groups()).map(|group| Group::new(membership, group));
         let scripts = Some(membership.scripts()).filter(|scripts| !scripts.is_empty());
@@ -85,7 +88,7 @@ impl Attendants {
         Ok(Self { groups: groups.collect::<Result<_, _>>()?, tracker: tracker.transpose()? })
     }
 
-    /// In the node's own process: its ends take the threads along.
+    /// Starts the helper threads in the node's own process. The returned handles own the threads.
     pub(super) fn here(self) -> Result<Ends, String> {
         let failed = |error| cannot("start a thread", &error);
         let groups: io::Result<_> = self.groups.into_iter().map(Group::here).collect();
@@ -95,7 +98,7 @@ impl Attendants {
         Ok(Ends { groups: groups.map_err(failed)?, watch: watch.transpose().map_err(failed)? })
     }
 
-    /// In the node's process, where another has the privileges.
+    /// Keeps only the node's handles, in a worker whose helpers run in the monitor process.
     pub(super) fn ends(self) -> Ends {
         let ends =
             |group: Group| (group.keeper.map(|(remote, ..)| remote), group.runner.map(|(sender, ..)| sender));
@@ -105,11 +108,11 @@ impl Attendants {
         }
     }
 
-    /// In the other.
+    /// Starts the helper threads in the monitor process.
     pub(super) fn threads(self) -> Result<Threads, String> {
         let failed = |error| cannot("start a thread", &error);
         let mut threads = Threads::default();
-        // The node's ends are dropped here: when it has died, that must show.
+        // Drop the node's ends here, so that the helpers see EOF when the worker dies.
         for Group { keeper, runner } in self.groups {
             let keeper = keeper.map(|(_, orders, linux, lease)| Service::start(orders, linux, lease));
             threads.keepers.extend(keeper.transpose().map_err(failed)?);
@@ -123,7 +126,7 @@ impl Attendants {
 }
 
 impl Threads {
-    /// After the node's end: waits until no address is left behind, and all has been told.
+    /// Waits, after the node has exited, until all VIPs are removed and all notifications have run.
     pub(super) fn wait(self) {
         self.keepers.into_iter().for_each(Service::wait);
         self.runners.into_iter().for_each(Runner::wait);

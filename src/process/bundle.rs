@@ -1,4 +1,5 @@
-//! What one process read of the outside for a configuration, for another that may not read it.
+//! Records the files and DNS results that the monitor reads for a configuration, so that the
+//! unprivileged worker can load it without access to them.
 
 use crate::load::Surroundings;
 use haproxy_cfg_parser::World;
@@ -11,26 +12,26 @@ use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::{Path, PathBuf};
 
-/// Files and folders by path, and addresses by name.
+/// Recorded files and directories by path, and resolved addresses by host name.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Bundle {
     entries: BTreeMap<PathBuf, Entry>,
-    /// Addresses of host names.
+    /// Resolved addresses of each host name.
     names: BTreeMap<String, Vec<IpAddr>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Entry {
     File(Vec<u8>),
-    /// Names, each ended by a zero byte.
+    /// Directory listing, with each name terminated by a NUL byte.
     Folder(Vec<u8>),
 }
 
-/// Most bytes of a bundle.
+/// Maximum size of an encoded bundle, in bytes.
 const LIMIT: u64 = 1 << 30;
 
 impl Bundle {
-    /// As a file in memory.
+    /// Encodes the bundle into a memfd.
     pub(crate) fn into_file(self) -> io::Result<OwnedFd> {
         let fd = memfd_create(c"lb-reload", MFdFlags::MFD_CLOEXEC)?;
         let mut file = File::from(fd);
@@ -38,7 +39,7 @@ impl Bundle {
         Ok(file.into())
     }
 
-    /// From such a file.
+    /// Decodes a bundle from a memfd written by `into_file`.
     pub(crate) fn from_file(fd: OwnedFd) -> io::Result<Self> {
         let mut file = File::from(fd);
         file.rewind()?;
@@ -47,7 +48,7 @@ impl Bundle {
         Self::decode(&bytes).ok_or_else(|| io::ErrorKind::InvalidData.into())
     }
 
-    /// For each entry: its kind, then path and content behind their lengths.
+    /// Encodes each entry as a type byte followed by the length-prefixed key and content.
     fn encode(&self) -> Vec<u8> {
         use std::os::unix::ffi::OsStrExt;
         let mut out = Vec::new();
@@ -101,7 +102,7 @@ impl Bundle {
     }
 }
 
-/// Answers about this process, which are alike wherever files are read: those of `self.real`.
+/// Implements the `World` methods that involve no files or DNS by delegating to `self.real`.
 macro_rules! real_answers {
     () => {
         fn env(&self) -> Vec<(String, String)> {
@@ -126,7 +127,7 @@ macro_rules! real_answers {
     };
 }
 
-/// The real surroundings, whose answers are kept.
+/// A `World` that accesses the real system and records the results in a bundle.
 pub(crate) struct Recorder {
     real: Surroundings,
     bundle: RefCell<Bundle>,
@@ -171,14 +172,14 @@ impl World for Recorder {
     fn is_dir(&self, path: &Path) -> bool {
         let is_dir = self.real.is_dir(path);
         if is_dir && !self.bundle.borrow().entries.contains_key(path) {
-            // An empty list stands for one that nobody asked for.
+            // Record an empty listing to mark the path as a directory.
             self.keep(path, Entry::Folder(Vec::new()));
         }
         is_dir
     }
 }
 
-/// The real surroundings, with another text in the place of one file.
+/// A `World` that accesses the real system but substitutes the contents of one file.
 pub(crate) struct Draft {
     real: Surroundings,
     path: PathBuf,
@@ -211,10 +212,10 @@ impl World for Draft {
     }
 }
 
-/// Answers that another process got.
+/// A `World` that serves files and DNS results from a bundle recorded by another process.
 pub(crate) struct Replay {
     bundle: Bundle,
-    /// For what is no file.
+    /// Source of the environment variables and build features, which are not recorded.
     real: Surroundings,
 }
 
@@ -282,7 +283,7 @@ mod tests {
         assert_eq!(Bundle::from_file(bundle().into_file().unwrap()).unwrap(), bundle());
         let bytes = bundle().encode();
         for end in 0..bytes.len() {
-            // Whatever was cut is refused or is a shorter bundle; nothing panics.
+            // A truncated bundle is rejected or decodes to a shorter one, but never panics.
             let _ = Bundle::decode(&bytes[..end]);
         }
         assert_eq!(Bundle::decode(b"fxxxxxxxxxxxxxxxxxxxxxxxx"), None);

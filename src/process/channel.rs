@@ -1,4 +1,5 @@
-//! The line between monitor and worker. One packet is one message; the end of either side shows as an end of file.
+//! Channel between the monitor and the worker. Each packet is one message, and either side sees EOF
+//! when its peer exits.
 
 use crate::sys;
 use lb_core::admin::Level;
@@ -8,76 +9,77 @@ use nix::sys::socket::{
 use std::io::{self, IoSlice};
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd};
 
-/// An end of the channel.
+/// One end of the `SOCK_SEQPACKET` socket pair between two processes.
 #[derive(Debug)]
 pub(crate) struct Channel(OwnedFd);
 
-/// A message.
+/// A message between the monitor and the worker.
 #[derive(Debug)]
 pub(crate) enum Word {
-    /// The worker accepts connections.
+    /// The worker has started accepting connections.
     Ready,
-    /// The worker is to take a new configuration: what was read for it, sockets that were bound for it, and whether what
-    /// runs on the one before ends at once.
+    /// Reload request: the bundle of files that were read, the newly bound sockets, and whether to
+    /// close the previous configuration's sessions immediately.
     Reload(OwnedFd, Vec<OwnedFd>, bool),
-    /// The worker has reloaded.
+    /// The worker has applied the reload.
     Reloaded,
-    /// The worker has not reloaded, and why.
+    /// The worker has rejected the reload, with the reason.
     Refused(String),
-    /// Something came whose descriptors found no place in this process; `asked`: the other side waits for an answer.
+    /// A message's file descriptors were dropped on receipt. `asked` is set if the sender is
+    /// waiting for a response.
     Lost { asked: bool },
-    /// The worker is to serve a session of the runtime API on this socket.
+    /// Hands a runtime API session over to the worker.
     Session(Session),
 }
 
-/// A session of the runtime API that began on the master socket.
+/// A runtime API session that started on the master socket.
 #[derive(Debug)]
 pub(crate) struct Session {
     pub(crate) socket: OwnedFd,
-    /// What it may do.
+    /// Access level of the session.
     pub(crate) level: Level,
-    /// What its client has said already.
+    /// Input already read from the client.
     pub(crate) said: Vec<u8>,
 }
 
 const READY: &[u8] = b"ready";
 const RELOADED: &[u8] = b"reloaded";
 const REFUSED: &[u8] = b"refused ";
-/// Descriptors of a reload that come in several packets; the last one is [`GO`] or [`HARD`].
+/// Marks a non-final packet of a reload's descriptors. The final packet is [`GO`] or [`HARD`].
 const PART: &[u8] = b"part";
 const GO: &[u8] = b"go";
-/// A reload after which what runs ends at once.
+/// Final packet of a hard reload, which closes existing sessions immediately.
 const HARD: &[u8] = b"hard";
-/// A session; its level and what was said follow.
+/// Prefix of a session handover, followed by the level byte and the buffered input.
 const SESSION: &[u8] = b"session ";
 
-/// Descriptors in one packet; the kernel takes 253.
+/// Maximum descriptors per packet; the kernel's limit is 253.
 const FDS: usize = 200;
-/// Longest reason.
+/// Maximum length of a reload error message, in bytes.
 const LONGEST: usize = 16 * 1024;
-/// Longest packet: a reason, or what a session's client has said.
+/// Maximum packet size, in bytes. Bounds error messages and a session's buffered input.
 const PACKET: usize = LONGEST + 64;
 
 impl Channel {
-    /// Both ends of a channel.
+    /// Creates a connected pair of channels.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the error from `socketpair`.
     pub(crate) fn pair() -> io::Result<(Self, Self)> {
         let (one, other) =
             socketpair(AddressFamily::Unix, SockType::SeqPacket, None, SockFlag::SOCK_CLOEXEC)?;
         Ok((Self(one), Self(other)))
     }
 
-    /// Tells that the worker accepts connections.
+    /// Reports that the worker accepts connections.
     ///
     /// # Errors
-    /// The system's; the other side may be gone.
+    /// Fails if the send fails, for example because the peer has exited.
     pub(crate) fn send_ready(&self) -> io::Result<()> {
         self.send(READY)
     }
 
-    /// Answers a reload.
+    /// Sends the result of a reload.
     ///
     /// # Errors
     /// As for [`Self::send_ready`].
@@ -91,10 +93,10 @@ impl Channel {
         }
     }
 
-    /// Has the worker serve a session.
+    /// Hands a runtime API session over to the worker.
     ///
     /// # Errors
-    /// As for [`Self::send_ready`]; or more was said than a packet holds.
+    /// As for [`Self::send_ready`], or if the buffered input does not fit in one packet.
     pub(crate) fn send_session(&self, session: Session) -> io::Result<()> {
         let level = match session.level {
             Level::User => b'u',
@@ -116,7 +118,7 @@ impl Channel {
         Ok(())
     }
 
-    /// Has the worker take a new configuration.
+    /// Sends a reload request with its bundle and listening sockets to the worker.
     ///
     /// # Errors
     /// As for [`Self::send_ready`].
@@ -137,10 +139,10 @@ impl Channel {
         Ok(())
     }
 
-    /// Waits for a word. None: the other side is gone.
+    /// Blocks until a message arrives. Returns `None` if the peer has closed the channel.
     ///
     /// # Errors
-    /// The system's, or a packet that is no word.
+    /// Fails on an I/O error or a malformed packet.
     pub(crate) fn receive(&self) -> io::Result<Option<Word>> {
         let (mut fds, mut cut) = (Vec::new(), false);
         loop {
@@ -165,7 +167,7 @@ impl Channel {
         }
     }
 
-    /// Receives a packet; its descriptors are appended. `cut` becomes true when some were lost.
+    /// Receives one packet and appends its descriptors to `fds`. Sets `cut` if any were dropped.
     fn packet(&self, fds: &mut Vec<OwnedFd>, cut: &mut bool) -> io::Result<Vec<u8>> {
         loop {
             match sys::receive(self.0.as_fd(), PACKET, FDS) {

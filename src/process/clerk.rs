@@ -1,5 +1,5 @@
-//! The clerk of the file of configuration, in the process that has the privileges: puts texts of other nodes of a cluster in the file's
-//! place and has them loaded, at the word of the node, which may do neither.
+//! The config writer, which runs in the privileged process. On request of the unprivileged cluster
+//! node, it replaces the configuration file with a pushed version and reloads it.
 
 use super::master_cli::Reloaded;
 use crate::cli::Options;
@@ -11,25 +11,27 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-/// The clerk: the end of the way to the node, and the file.
+/// The config writer's socket to the cluster node, and the configuration file with its backup.
 pub(crate) struct Clerk {
     socket: UnixStream,
     shelf: Shelf,
 }
 
-/// The part of the process that the clerk needs.
+/// Operations that the config writer needs from its host process.
 pub(crate) trait Office {
-    /// Finds out whether the process could run this text. Warnings, or the errors.
+    /// Validates `text` as the configuration. Returns the warnings on success and the errors on
+    /// failure.
     fn check(&mut self, text: Vec<u8>) -> Result<String, String>;
-    /// Reads the configuration again.
+    /// Reloads the configuration from disk.
     fn reload(&mut self) -> Reloaded;
 }
 
 impl Clerk {
-    /// A clerk and the node's end, where other nodes may replace the file that the process was started with.
+    /// Creates the node's handle and the config writer, or returns `None` unless `shared-config` is
+    /// on.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket pair cannot be created.
     pub(super) fn hire(options: &Options, config: &Config) -> io::Result<Option<(clerk::Clerk, Self)>> {
         let cluster = config.cluster.as_ref().filter(|cluster| cluster.shared_config);
         let Some((cluster, path)) = cluster.zip(options.files.first()) else { return Ok(None) };
@@ -37,12 +39,13 @@ impl Clerk {
         Ok(Some((ours, Self { socket, shelf: Shelf::new(path, Path::new(&cluster.data_dir)) })))
     }
 
-    /// Notes that the configuration was read again for another reason.
+    /// Records that the configuration was reloaded by something other than a push.
     pub(super) fn loaded(&mut self) {
         self.shelf.loaded();
     }
 
-    /// Answers a question; false: the node is gone.
+    /// Handles one request from the cluster node. Returns `false` if the node has closed the
+    /// socket.
     pub(super) fn serve(&mut self, office: &mut impl Office) -> bool {
         let Ok(order) = clerk::receive(&self.socket) else { return false };
         let done = match order {
@@ -61,14 +64,15 @@ impl Clerk {
         let noted = if loaded.is_ok() { self.shelf.settle() } else { self.shelf.restore() };
         match (loaded, noted) {
             (Ok(said), Ok(())) => Ok(said),
-            // The version runs, with or without its mark.
+            // The new version is running even though recording it failed, so report that as a
+            // warning.
             (Ok(said), Err(why)) => Ok(format!("{said}{why}\n")),
             (Err(why), Ok(())) => Err(why),
             (Err(why), Err(other)) => Err(format!("{why}{other}\n")),
         }
     }
 
-    /// Has the file loaded. Warnings and errors that were told.
+    /// Reloads the configuration file and returns the warnings and errors that the reload logged.
     fn load(&mut self, office: &mut impl Office) -> Result<String, String> {
         let Reloaded { success, logs } = office.reload();
         let troubles: String =
@@ -95,7 +99,7 @@ mod tests {
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use std::fs;
 
-    /// A process that loads any text but one.
+    /// Stub host that can reload any file except one that contains "unloadable".
     struct Reader(std::path::PathBuf);
 
     impl Office for Reader {

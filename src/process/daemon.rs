@@ -1,4 +1,5 @@
-//! `-D`, `daemon`: into the background, with the parent waiting until the proxy is ready.
+//! Daemon mode (`-D`, `daemon`): forks into the background while the parent waits for the proxy to
+//! become ready.
 
 use super::channel::{Channel, Word};
 use crate::sys;
@@ -7,22 +8,22 @@ use nix::unistd::{ForkResult, dup2_stderr, dup2_stdin, dup2_stdout, setsid};
 use std::fs::File;
 use std::io;
 
-/// Which of the two processes this is.
+/// Which side of the daemonising fork this process is on.
 pub(crate) enum Side {
-    /// The one that was started: the exit code for it to end with.
+    /// The original process, with the code that it should exit with.
     Starter(u8),
-    /// The one that goes on.
+    /// The daemon, which continues startup.
     Daemon(Starter),
 }
 
-/// The waiting parent, as the daemon sees it.
+/// The daemon's handle to the parent that waits for it to become ready.
 #[derive(Debug, Default)]
 pub(crate) struct Starter(Option<Channel>);
 
-/// Splits off a daemon; in the parent, returns when the daemon is ready or has ended.
+/// Forks the daemon. In the parent, returns once the daemon is ready or has exited.
 ///
 /// # Errors
-/// The system's.
+/// Fails if `socketpair`, `fork` or `setsid` fails.
 pub(crate) fn detach() -> io::Result<Side> {
     let (ours, theirs) = Channel::pair()?;
     match sys::fork()? {
@@ -45,15 +46,16 @@ pub(crate) fn detach() -> io::Result<Side> {
 }
 
 impl Starter {
-    /// Lets go of the terminal, then of the parent. In the foreground there is nothing to do.
+    /// Detaches from the terminal and then lets the parent exit. Does nothing in the foreground.
     pub(crate) fn ready(&mut self) {
         if let Some(channel) = self.0.take() {
             close_standard_streams();
-            let _ = channel.send_ready(); // the parent was killed: nobody waits
+            let _ = channel.send_ready(); // fails only if the parent was killed
         }
     }
 
-    /// Another process (the worker) shares the daemon's terminal and lets go of it as well.
+    /// Detaches the worker from the terminal that it shares with the daemon, without notifying the
+    /// parent.
     pub(crate) fn leave(&mut self) {
         if self.0.take().is_some() {
             close_standard_streams();
@@ -61,10 +63,10 @@ impl Starter {
     }
 }
 
-/// The three numbers stay taken, so that no other file gets one of them.
+/// Redirects the standard streams to `/dev/null`, so that no other file gets descriptors 0 to 2.
 fn close_standard_streams() {
     let Ok(null) = File::options().read(true).write(true).open("/dev/null") else { return };
-    let _ = dup2_stdin(&null); // fails only when a signal comes in between; the stream stays then
+    let _ = dup2_stdin(&null); // fails only if interrupted by a signal, which leaves the stream open
     let _ = dup2_stdout(&null);
     let _ = dup2_stderr(&null);
 }

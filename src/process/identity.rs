@@ -1,11 +1,12 @@
-//! The user that the worker becomes: `user`, `group`, `uid`, `gid`, `chroot` (manual 3.1).
+//! Privilege dropping for the worker: `user`, `group`, `uid`, `gid` and `chroot` (HAProxy manual,
+//! section 3.1).
 
 use haproxy_cfg_parser::model::{Class, Config};
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use nix::sys::prctl;
 use nix::unistd::{Gid, Group, Uid, User, chdir, chroot, getgroups, setgid, setgroups, setuid};
 
-/// What the worker becomes. Zero ids are "stay as you are", as in HAProxy.
+/// User, group and root directory of the worker. An ID of 0 means no change, as in HAProxy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Identity {
     user: Option<Uid>,
@@ -14,10 +15,10 @@ pub(crate) struct Identity {
 }
 
 impl Identity {
-    /// Looks the names up.
+    /// Resolves the configured user and group names to IDs.
     ///
     /// # Errors
-    /// A name that the system does not know.
+    /// Fails if a name does not exist on the system.
     pub(crate) fn resolve(config: &Config) -> Result<Self, Diagnostic> {
         let global = &config.global;
         let user = match &global.user {
@@ -41,16 +42,16 @@ impl Identity {
         })
     }
 
-    /// The worker changes nothing about itself.
+    /// Returns whether the worker keeps its user, group and root directory.
     pub(crate) fn is_unchanged(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Becomes it, for good: neither this process nor one that it starts can gain privileges again, unless
-    /// `may_gain` (`insecure-setuid-wanted`).
+    /// Drops privileges permanently. Unless `may_gain` (`insecure-setuid-wanted`) is set, neither
+    /// this process nor its children can regain them.
     ///
     /// # Errors
-    /// HAProxy's text on what the system refuses. The process must end then.
+    /// Returns HAProxy's message for the step that failed. The process must then exit.
     pub(crate) fn assume(&self, may_gain: bool, warn: impl Fn(&str)) -> Result<(), String> {
         if let Some(root) = &self.root {
             chroot(root.as_str()).and_then(|()| chdir("/")).map_err(|_| format!("Cannot chroot({root})."))?;

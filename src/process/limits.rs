@@ -1,4 +1,5 @@
-//! How many descriptors the process needs, and how many connections fit (manual 3.2 "maxconn", 3.1 "ulimit-n").
+//! File descriptor and connection limits (HAProxy manual, sections 3.2 `maxconn` and 3.1
+//! `ulimit-n`).
 
 use haproxy_cfg_parser::model::{Config, Proxy};
 use nix::sys::resource::{Resource, getrlimit, rlim_t, setrlimit};
@@ -6,48 +7,48 @@ use std::fmt;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
-/// `fd-hard-limit` of a file that sets none: a system without a limit must not make for endless tables.
+/// Default for `fd-hard-limit`, which keeps tables bounded on systems with no descriptor limit.
 const DEFAULT_HARD_LIMIT: u64 = 1_048_576;
 
-/// Automatic `maxconn` is never lower.
+/// Lower bound of the automatically computed `maxconn`.
 const LEAST_MAXCONN: u64 = 100;
 
-/// Descriptors besides connections: standard streams, logs, resolver, files being read.
+/// Descriptors reserved for standard streams, logs, the resolver and files being read.
 const FIXED: u64 = 16;
 
-/// Descriptors of a traffic thread: its poller, its waker, and the like.
+/// Descriptors reserved per traffic thread, for its poller, waker and similar.
 const PER_THREAD: u64 = 4;
 
-/// What the process needs.
+/// Connection and file descriptor limits of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// Most connections of the process.
+    /// Maximum number of concurrent connections.
     pub(crate) maxconn: u64,
-    /// Descriptors that this takes.
+    /// Number of descriptors that `maxconn` connections and the reserve require.
     pub(crate) descriptors: u64,
-    /// What the limit shall be, at least.
+    /// Minimum descriptor limit to set: `ulimit-n` if configured, otherwise `descriptors`.
     pub(crate) wanted: u64,
-    /// The limit may not become higher than this (`fd-hard-limit`).
+    /// Upper bound for the descriptor limit (`fd-hard-limit`).
     pub(crate) ceiling: u64,
 }
 
-/// The limit is too low.
+/// Error for an insufficient file descriptor limit.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum TooLow {
-    /// The system, or `fd-hard-limit`, does not allow what is wanted.
+    /// The system or `fd-hard-limit` does not allow the requested limit.
     CannotRaise {
-        /// What was wanted.
+        /// The requested descriptor limit.
         wanted: u64,
-        /// What is allowed.
+        /// The highest descriptor limit allowed.
         limit: u64,
     },
-    /// `ulimit-n` allows less than `maxconn` needs.
+    /// `ulimit-n` is lower than `maxconn` requires.
     TooFew {
-        /// The limit.
+        /// The current soft descriptor limit.
         limit: u64,
-        /// Connections.
+        /// The configured connection limit.
         maxconn: u64,
-        /// Descriptors that they need.
+        /// Number of descriptors that `maxconn` requires.
         descriptors: u64,
     },
 }
@@ -67,7 +68,7 @@ impl fmt::Display for TooLow {
     }
 }
 
-/// Descriptors that a configuration needs besides those of its connections.
+/// Returns the number of descriptors that a configuration needs apart from its connections.
 pub(crate) fn reserved(config: &Config, threads: u64) -> u64 {
     let addresses: u64 = config.proxies.iter().map(listening).sum();
     let stats: u64 =
@@ -87,7 +88,8 @@ fn listening(proxy: &Proxy) -> u64 {
         .sum()
 }
 
-/// Plans the limits. `maxconn`: from the command line or the file; none: as many as fit the present hard limit.
+/// Computes the limits. If `maxconn` is `None`, it is derived from the current hard descriptor
+/// limit.
 pub(crate) fn plan(config: &Config, maxconn: Option<u64>, threads: u64, present: (u64, u64)) -> Limits {
     let reserved = reserved(config, threads);
     let ceiling = config.global.fd_hard_limit.unwrap_or(DEFAULT_HARD_LIMIT);
@@ -97,16 +99,16 @@ pub(crate) fn plan(config: &Config, maxconn: Option<u64>, threads: u64, present:
     Limits { maxconn, descriptors, wanted: config.global.ulimit_n.unwrap_or(descriptors), ceiling }
 }
 
-/// The present soft and hard limit of descriptors.
+/// Returns the current soft and hard descriptor limits.
 pub(crate) fn present() -> nix::Result<(u64, u64)> {
     getrlimit(Resource::RLIMIT_NOFILE)
 }
 
 impl Limits {
-    /// Raises the soft limit, and the hard one where that is allowed. It is never lowered.
+    /// Raises the soft descriptor limit, and the hard limit if permitted. Never lowers either.
     ///
     /// # Errors
-    /// What was wanted is not allowed; the limit is as high as it can be then.
+    /// Fails if the requested limit is not allowed, after raising the limit as far as possible.
     pub(crate) fn raise(&self, (soft, hard): (u64, u64)) -> Result<(), TooLow> {
         if soft >= self.wanted {
             return Ok(());
@@ -115,14 +117,14 @@ impl Limits {
             return Ok(());
         }
         let limit = hard.min(self.ceiling);
-        let _ = set_descriptors(limit.max(soft), hard); // the best that can be had; what is missing is reported
+        let _ = set_descriptors(limit.max(soft), hard); // best effort; the shortfall is reported below
         Err(TooLow::CannotRaise { wanted: self.wanted, limit })
     }
 
-    /// Compares the soft limit with what `maxconn` needs.
+    /// Checks that the soft descriptor limit is enough for `maxconn`.
     ///
     /// # Errors
-    /// The limit is too low.
+    /// Fails if the limit is too low.
     pub(crate) fn suffice(&self, soft: u64) -> Result<(), TooLow> {
         if soft >= self.descriptors {
             return Ok(());
@@ -135,11 +137,13 @@ fn set_descriptors(soft: rlim_t, hard: rlim_t) -> nix::Result<()> {
     setrlimit(Resource::RLIMIT_NOFILE, soft, hard)
 }
 
-/// Environment variable of the allocator: KiB that it sets aside at its first use, read when the program starts.
+/// Environment variable that sets how many KiB mimalloc reserves on first use. It is only read at
+/// startup.
 const RESERVE: &str = "MIMALLOC_ARENA_RESERVE";
 
-/// Starts the program over with an allocator that sets nothing aside: a gigabyte of addresses would count as data, and
-/// `-m` leave none. Returns where that has been done before, or cannot be.
+/// Re-executes the program with mimalloc's arena reservation disabled, because the default gigabyte
+/// of address space would use up the `-m` limit. Returns only if the variable is already set or
+/// `exec` fails.
 pub(crate) fn start_without_reserve() {
     if std::env::var_os(RESERVE).is_some() {
         return;
@@ -147,14 +151,14 @@ pub(crate) fn start_without_reserve() {
     let mut words = std::env::args_os();
     let name = words.next().unwrap_or_default();
     let mut command = Command::new("/proc/self/exe");
-    // A failure to limit the memory is told later.
+    // If `exec` fails, the resulting failure to limit memory is reported later.
     let _ = command.arg0(name).args(words).env(RESERVE, "0").exec();
 }
 
-/// Limits the process's data to this many MiB (`-m`).
+/// Limits the process's data segment to `mib` MiB (`-m`).
 ///
 /// # Errors
-/// The system's.
+/// Returns the error from `setrlimit`.
 pub(crate) fn limit_memory(mib: u64) -> nix::Result<()> {
     let bytes = mib.saturating_mul(1024 * 1024);
     setrlimit(Resource::RLIMIT_DATA, bytes, bytes)

@@ -1,10 +1,11 @@
-//! The life of the process: from a checked configuration to the last exit code.
+//! Process lifecycle, from a validated configuration to the exit code. lb runs as either:
 //!
-//! - One process, in the foreground or (`-D`) in the background; or
-//! - a [`monitor`] and a [`worker`], for `-W` and wherever the file makes the worker drop privileges.
+//! - a single process, in the foreground or as a daemon (`-D`); or
+//! - a [`monitor`] and a [`worker`], with `-W` or when the configuration makes the worker drop
+//!   privileges.
 //!
-//! Everything that can fail and needs privileges (limits, sockets, the pid file) happens before anything forks,
-//! and everything forks before any thread exists.
+//! Every privileged step that can fail (limits, sockets, the PID file) happens before any fork, and
+//! every fork happens before any thread is spawned.
 
 pub(crate) mod affinity;
 mod attendants;
@@ -63,24 +64,25 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
-/// `stats timeout` where the file has none.
+/// Default for `stats timeout`.
 const STATS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Which processes there are.
+/// Process layout: foreground or daemon, with or without a monitor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Layout {
     background: bool,
-    /// None: one process.
+    /// Mode of the monitor process; `None` for a single process.
     monitor: Option<Face>,
 }
 
 impl Layout {
     fn of(options: &Options, config: &Config, identity: &Identity) -> Self {
-        // systemd waits for the process that it has started: Debian's file says `daemon`, and its unit `-Ws`.
+        // `-Ws` overrides `daemon`, because systemd waits for the process it started, and Debian's
+        // configuration and unit use both.
         let foreground = options.foreground || options.debug || options.notify;
         let background = (options.daemon || config.global.daemon) && !foreground;
         let monitor = match &config.global.master_worker {
-            // its `no-exit-on-failure` is for masters that have several workers
+            // `no-exit-on-failure` is ignored, because it only matters with several workers.
             Some(_) => Some(Face::Master),
             None if options.worker => Some(Face::Master),
             None if !identity.is_unchanged() => Some(Face::Plain),
@@ -89,13 +91,14 @@ impl Layout {
         Self { background, monitor }
     }
 
-    /// HAProxy writes the pid file in these modes only.
+    /// Returns whether to write the PID file. HAProxy does so only in daemon and master-worker
+    /// mode.
     fn has_pidfile(self) -> bool {
         self.background || matches!(self.monitor, Some(Face::Master))
     }
 }
 
-/// Runs the proxy; returns the exit code.
+/// Runs the proxy and returns the exit code.
 pub(crate) fn run(options: &Arc<Options>, loaded: Loaded, messages: &Arc<Messages>) -> u8 {
     let Some(offered) = predecessors::sockets(options.donor.as_deref(), messages) else { return 1 };
     match prepare(options, loaded, offered, messages).and_then(|start| start.go(options, messages)) {
@@ -107,7 +110,7 @@ pub(crate) fn run(options: &Arc<Options>, loaded: Loaded, messages: &Arc<Message
     }
 }
 
-/// Everything that is ready before processes and threads are made.
+/// Resources prepared before any process is forked or thread is spawned.
 struct Start {
     config: Arc<Config>,
     identity: Identity,
@@ -118,11 +121,13 @@ struct Start {
     master: Option<MasterSocket>,
     membership: Option<Membership>,
     attendants: Attendants,
-    /// The clerk of the file of configuration, with the node's end.
+    /// Both ends of the config writer's channel: the cluster node's handle and the privileged
+    /// writer.
     clerk: Option<(files::clerk::Clerk, Clerk)>,
 }
 
-/// Does all that can fail, with the texts of HAProxy. What it had to tell by itself ends in `main`'s last word.
+/// Performs the fallible startup steps, using HAProxy's messages. Details are printed as they
+/// occur; the returned error is the final `main()` alert.
 fn prepare(
     options: &Options,
     loaded: Loaded,
@@ -138,7 +143,8 @@ fn prepare(
             .map_err(|error| format!("Cannot limit the memory to {mib} megs: {error}."))?;
         process::live().memory.store(mib, Relaxed);
     }
-    // before binding: with many addresses or threads the sockets alone may need it
+    // Raise the limits before binding: with many addresses or threads, the listeners alone may
+    // exceed them.
     raise_limits(&limits, config.global.strict_limits.unwrap_or(true), messages)?;
     let sockets = predecessors::take_over(options.predecessors.as_ref(), || listen::bind(&plan, &offered))
         .map_err(|errors| {
@@ -146,9 +152,11 @@ fn prepare(
             "Some protocols failed to start their listeners! Exiting.".to_owned()
         })?;
     if membership.is_some() {
-        // Of a cluster's nodes most wait, and take 18 MB less without huge pages. A system that has none says so.
+        // Most cluster nodes are idle standbys and use 18 MB less without transparent huge pages.
+        // Failure is harmless.
         let _ = prctl::set_thp_disable(true);
-        // Huge pages from before this line stay, with 6 MB of zeros in them. If these cannot be given back, the node only takes more memory.
+        // Huge pages allocated earlier remain and hold about 6 MB of zeros. Failing to release them
+        // only costs memory.
         let _ = sys::give_back_zeros();
     }
     let attendants = membership.as_ref().map(Attendants::new).transpose()?.unwrap_or_default();
@@ -182,7 +190,7 @@ fn prepare(
     Ok(Start { config, identity, layout, plan, sockets, pidfile, master, membership, attendants, clerk })
 }
 
-/// `strict`: too low a limit is fatal.
+/// Raises the file descriptor limit. With `strict`, an insufficient limit is fatal.
 fn raise_limits(limits: &Limits, strict: bool, messages: &Messages) -> Result<(), String> {
     let present = || limits::present().map_err(|error| format!("Cannot read the FD limit: {error}."));
     if let Err(error) = limits.raise(present()?) {
@@ -201,9 +209,9 @@ fn raise_limits(limits: &Limits, strict: bool, messages: &Messages) -> Result<()
 }
 
 impl Start {
-    /// Makes the processes, and returns when the calling one shall end.
+    /// Forks the required processes and runs them. Returns the exit code of the calling process.
     fn go(self, options: &Arc<Options>, messages: &Arc<Messages>) -> Result<u8, String> {
-        log::date::zone(); // while its file can be found: the worker may change its root
+        log::date::zone(); // load the time zone before the worker can chroot
         signals::hold();
         let mut starter = Starter::default();
         if self.layout.background {
@@ -243,7 +251,7 @@ impl Start {
         worker::serve(engine, cluster, reloader, None, clerk, ready).map_err(|error| cannot("serve", &error))
     }
 
-    /// Monitor and worker.
+    /// Forks into a monitor and a worker process.
     fn split(
         mut self,
         face: Face,
@@ -260,12 +268,13 @@ impl Start {
                 drop((ours, broker));
                 privileged::connect(to_broker);
                 (self.pidfile, self.master) = (None, None);
-                // Only the way to who has the privileges stays here.
+                // The worker keeps only its channels to the privileged helpers.
                 let ends = std::mem::take(&mut self.attendants).ends();
                 let (ours, _) = self.clerk.take().unzip();
                 let node = self.prepare_node(ours)?;
                 self.forgo_privileges(messages)?;
-                // after the change of user, which clears it; the monitor may have died in between
+                // Set the parent-death signal after changing user, which clears it. The monitor may
+                // have died in between.
                 let tied = prctl::set_pdeathsig(Signal::SIGKILL);
                 if tied.is_err() || getppid() != monitor {
                     return Ok(1);
@@ -282,10 +291,10 @@ impl Start {
                     .map_err(|error| cannot("start a thread", &error))?;
                 reloader.broker = Some(broker);
                 let Self { mut pidfile, master, sockets, plan, attendants, clerk, .. } = self;
-                // The node's end is closed here.
+                // Close the node's end of the config writer channel in the monitor.
                 let clerk = clerk.map(|(_, clerk)| clerk);
                 let addresses = listen::addresses(&plan);
-                drop((sockets, plan)); // what the worker closes must be closed
+                drop((sockets, plan)); // otherwise the monitor would keep listeners open after the worker closes them
                 if face != Face::Plain {
                     messages.notice(&format!("Initializing new worker ({child})"));
                 }
@@ -315,7 +324,7 @@ impl Start {
         }
     }
 
-    /// What reads the configuration again.
+    /// Creates the reloader, which re-reads the configuration.
     fn reloader(&self, options: &Arc<Options>, messages: &Arc<Messages>) -> Reloader {
         Reloader {
             options: Arc::clone(options),
@@ -328,7 +337,7 @@ impl Start {
         }
     }
 
-    /// What a node of a cluster needs, while there are privileges.
+    /// Prepares the cluster node while the process still has its privileges.
     fn prepare_node(&mut self, clerk: Option<files::clerk::Clerk>) -> Result<Option<Prepared>, String> {
         if self.membership.is_some() {
             urgency::allow();
@@ -346,7 +355,7 @@ impl Start {
         self.identity.assume(may_gain, |text| messages.warning(&in_main(text)))
     }
 
-    /// What the runtime API says of this process.
+    /// Builds the process information that the runtime API reports.
     fn about(&self, messages: &Messages) -> stats::Process {
         let global = &self.config.global;
         let sockets = global.stats_sockets.iter().flat_map(|socket| {
@@ -375,7 +384,7 @@ impl Start {
         }
     }
 
-    /// Starts a node, which gives the engine its leave to listen, and takes it.
+    /// Starts the cluster node, which grants and revokes the engine's listen leases.
     fn start_node(
         &self,
         node: Option<Prepared>,
@@ -426,13 +435,13 @@ impl Start {
     }
 }
 
-/// Where libraries tell the operator something.
+/// Routes operator messages from the library crates to `messages`.
 fn tell_by(messages: &Arc<Messages>) {
     let operator = Arc::clone(messages);
     process::set_tell(move |severity, text| operator.tell(severity, text));
 }
 
-/// Where HAProxy says that such an error arose, by the name that the program was started with.
+/// Adds HAProxy's `[<argv0>.main()]` prefix to a startup error.
 fn in_main(text: &str) -> String {
     let name = std::env::args_os().next().unwrap_or_default();
     format!("[{}.main()] {text}", name.to_string_lossy())
@@ -442,7 +451,7 @@ fn cannot(what: &str, error: &io::Error) -> String {
     format!("Cannot {what}: {}.", load::reason(error))
 }
 
-/// An address as `show cli sockets` names it.
+/// Formats an address with its family prefix, as `show cli sockets` does.
 fn with_family(address: &Address, text: &str) -> String {
     let family = match address {
         Address::Unix(_) => "unix@",

@@ -1,4 +1,5 @@
-//! The process that carries no traffic: it keeps its privileges, passes signals on to the worker, and ends with it.
+//! The monitor process: it carries no traffic, keeps its privileges, forwards signals to the worker
+//! and exits when the worker does.
 
 use super::attendants::Threads;
 use super::channel::{Channel, Session, Word};
@@ -18,7 +19,7 @@ use nix::unistd::Pid;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
-/// Signals that the monitor answers.
+/// Signals that the monitor handles.
 const SIGNALS: &[Signal] = &[
     Signal::SIGCHLD,
     Signal::SIGINT,
@@ -31,58 +32,57 @@ const SIGNALS: &[Signal] = &[
     Signal::SIGTTIN,
 ];
 
-/// How the monitor looks from outside.
+/// Externally visible behaviour of the monitor process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Face {
-    /// `-W`: HAProxy's master process, with its messages and exit codes.
+    /// `-W`: behaves like HAProxy's master process, with the same messages and exit codes.
     Master,
-    /// There only because the worker drops privileges: looks like the single process that HAProxy would be.
+    /// The monitor exists only because the worker drops privileges, and behaves like a single
+    /// HAProxy process.
     Plain,
 }
 
-/// The monitor's side of a worker.
+/// State of the monitor process, which supervises one worker.
 pub(crate) struct Monitor<'a> {
-    /// Where messages go.
     pub(crate) messages: &'a Messages,
-    /// How it looks.
+    /// Whether the monitor behaves as a master or as a single process.
     pub(crate) face: Face,
-    /// systemd.
+    /// Sender of systemd status notifications.
     pub(crate) notify: Notify,
-    /// The worker.
     pub(crate) worker: Pid,
-    /// The line to it.
+    /// Channel to the worker.
     pub(crate) channel: Channel,
-    /// `-S`.
+    /// The master CLI socket (`-S`).
     pub(crate) master: Option<MasterSocket>,
-    /// The process that waits until the worker is ready.
+    /// In daemon mode, the parent that waits for the worker to become ready.
     pub(crate) starter: Starter,
-    /// What reads the configuration again.
     pub(crate) reloader: Reloader,
-    /// What the worker listens on.
+    /// Addresses that the worker currently listens on.
     pub(crate) addresses: Vec<String>,
-    /// What does for a worker that is a node what needs privileges; it ends after the worker.
+    /// Privileged helper threads of the worker's cluster node, joined after the worker exits.
     pub(crate) attendants: Threads,
-    /// The clerk of the file of configuration, where other nodes may replace the file.
+    /// The config writer, if `shared-config` lets other nodes replace the configuration file.
     pub(crate) clerk: Option<Clerk>,
 }
 
 impl Monitor<'_> {
-    /// Runs until the worker has ended; returns the exit code. `ready` is called once the worker accepts connections.
+    /// Runs until the worker exits and returns the exit code. Calls `ready` once the worker accepts
+    /// connections.
     ///
     /// # Errors
-    /// The system's, from setting up or waiting.
+    /// Fails if setting up signal handling or waiting fails.
     pub(crate) fn run(mut self, ready: impl FnOnce() -> Result<(), String>) -> io::Result<u8> {
         let mut signals = Signals::take(SIGNALS)?;
         let mut ready = Some(ready);
-        let mut asked = None; // the last signal that asked for the end
+        let mut asked = None; // the last stop signal received
         loop {
-            // after its first word the worker speaks when it is asked
+            // After `Ready`, the worker only sends responses, so the channel need not be polled.
             let channel = ready.as_ref().map(|_| self.channel.as_fd());
             let read = |fd| (fd, PollFlags::POLLIN);
-            // orders wait until the worker can be told
+            // Defer config writer requests until the worker is ready.
             let clerk = self.clerk.as_ref().filter(|_| ready.is_none()).map(|clerk| read(clerk.as_fd()));
             let mut sources = vec![Some(read(signals.as_fd())), channel.map(read), clerk];
-            // commands wait until the worker can be told
+            // Defer master CLI commands until the worker is ready.
             let master = self.master.iter().filter(|_| ready.is_none());
             sources.extend(master.flat_map(MasterSocket::sources).map(Some));
             let readable = wait_for(&sources, None)?;
@@ -121,7 +121,7 @@ impl Monitor<'_> {
                 }
             }
             if let Some(ending) = self.reap()? {
-                // Before others may know: no address is left behind.
+                // Wait for the helpers to remove the VIPs before the worker's exit becomes visible.
                 std::mem::take(&mut self.attendants).wait();
                 match self.judge(ending, asked) {
                     Verdict::End(code) => return Ok(code),
@@ -149,7 +149,7 @@ impl Monitor<'_> {
         }
     }
 
-    /// Reads the configuration again. Whether the worker runs it now, and what was told about it.
+    /// Reloads the configuration. Returns whether the worker applied it, and the messages logged.
     fn reload(&mut self, is_ready: bool, hard: bool) -> Reloaded {
         if !is_ready {
             let logs = "The worker is not ready yet.\n".to_owned();
@@ -179,7 +179,7 @@ impl Monitor<'_> {
     }
 
     fn pass(&self, signal: Signal) {
-        let _ = kill(self.worker, signal); // gone already: its end is reaped next
+        let _ = kill(self.worker, signal); // fails if the worker has exited, in which case it is reaped next
     }
 
     fn reap(&self) -> io::Result<Option<Ending>> {
@@ -191,7 +191,7 @@ impl Monitor<'_> {
         }
     }
 
-    /// Tells how the worker ended, and decides how the monitor does.
+    /// Logs how the worker exited and decides how the monitor exits.
     fn judge(&self, ending: Ending, asked: Option<Signal>) -> Verdict {
         let failed = ending.code() != 0 && !ending.is_asked_for();
         if let Face::Plain = self.face {
@@ -211,14 +211,14 @@ impl Monitor<'_> {
         if failed && asked.is_none() {
             self.messages.alert("exit-on-failure: killing every processes with SIGTERM");
         }
-        // as HAProxy: to be terminated is a success, to be interrupted is not
+        // As in HAProxy, termination by SIGTERM counts as success, but SIGINT does not.
         let code = if ending == Ending::Signal(Signal::SIGTERM) { 0 } else { ending.code() };
         self.messages.warning(&format!("All workers exited. Exiting... ({code})"));
         Verdict::End(code)
     }
 }
 
-/// How the worker ended.
+/// How the worker process exited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ending {
     Exit(u8),
@@ -226,7 +226,7 @@ enum Ending {
 }
 
 impl Ending {
-    /// As a shell shows it: 128 + the signal.
+    /// Returns the exit code as a shell reports it, with 128 + N for signal N.
     fn code(self) -> u8 {
         match self {
             Self::Exit(code) => code,
@@ -247,14 +247,14 @@ impl Ending {
     }
 }
 
-/// What the monitor does next.
+/// How the monitor exits: with a code, or by raising a signal.
 #[derive(Debug, PartialEq, Eq)]
 enum Verdict {
     End(u8),
     DieBy(Signal),
 }
 
-/// The monitor as those see it who ask something of it.
+/// Adapter that exposes the monitor to the master CLI and the config writer.
 struct Serving<'a, 'b> {
     monitor: &'a mut Monitor<'b>,
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Notify {
-    /// `-Ws`.
+    /// Whether `-Ws` was given.
     pub(crate) enabled: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The processes that this one replaces (`-sf`, `-st`, `-x`).
+//! Takeover from the old processes that this one replaces (`-sf`, `-st`, `-x`).
 
 use crate::cli;
 use crate::load::reason;
@@ -11,11 +11,12 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::Duration;
 
-/// How often binding is tried while the old processes still hold the addresses.
+/// Number of bind attempts while the old processes still hold the addresses.
 const ATTEMPTS: usize = 200;
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The listening sockets of the process that `-x` names; none: they cannot be had, and that is told.
+/// Fetches the listening sockets of the process given by `-x`. On failure, prints an alert and
+/// returns `None`.
 pub(crate) fn sockets(donor: Option<&Path>, messages: &Messages) -> Option<Offered> {
     let Some(path) = donor else { return Some(Offered::default()) };
     let taken = listen::take_over(path).map_err(|error| {
@@ -31,10 +32,10 @@ pub(crate) fn sockets(donor: Option<&Path>, messages: &Messages) -> Option<Offer
     taken.ok()
 }
 
-/// Runs `bind` until it succeeds, asking the old processes to let go of their addresses.
+/// Retries `bind`, sending SIGTTOU to make the old processes release their addresses.
 ///
 /// # Errors
-/// The last error of `bind`; the old processes were told to go on then.
+/// Returns the last error of `bind`, after resuming the old processes with SIGTTIN.
 pub(crate) fn take_over<T, E>(
     old: Option<&cli::Predecessors>,
     mut bind: impl FnMut() -> Result<T, E>,
@@ -50,7 +51,7 @@ pub(crate) fn take_over<T, E>(
     bind().inspect_err(|_| tell(old, Signal::SIGTTIN))
 }
 
-/// This process is ready: they may go.
+/// Signals the old processes to stop, once this process is ready.
 pub(crate) fn dismiss(old: Option<&cli::Predecessors>) {
     if let Some(old) = old {
         tell(old, if old.finish { Signal::SIGUSR1 } else { Signal::SIGTERM });

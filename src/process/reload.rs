@@ -1,8 +1,8 @@
-//! Reading the configuration again while the proxy runs.
+//! Configuration reload while the proxy is running.
 //!
-//! All that can fail happens before anything changes. The process that has the privileges reads and binds: with a
-//! monitor that is the monitor, which passes what it read ([`Bundle`]) and bound through the channel; the worker
-//! compiles it over the plan that runs.
+//! Every fallible step happens before any state changes. The privileged process reads the files and
+//! binds the sockets. If that is the monitor, it sends the files ([`Bundle`]) and sockets to the
+//! worker, which compiles the new plan on top of the running one.
 
 use super::bundle::{Bundle, Draft, Recorder, Replay};
 use super::channel::{Channel, Word};
@@ -23,38 +23,41 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// What reloads need to know, and the configuration that runs.
+/// The running configuration and the settings needed to reload it.
 pub(crate) struct Reloader {
     pub(crate) options: Arc<Options>,
     pub(crate) messages: Arc<Messages>,
     pub(crate) config: Arc<Config>,
-    /// Traffic threads, which stay as many.
+    /// Number of traffic threads, which a reload cannot change.
     pub(crate) threads: usize,
-    /// The section that this process was started with as a node.
+    /// The `cluster` section that this node was started with.
     pub(crate) cluster: Option<Cluster>,
-    /// What it proves itself by.
+    /// The running node's cluster credentials, which a reload renews.
     pub(crate) identity: Option<Identity>,
     /// In the monitor: performs file operations for the worker.
     pub(crate) broker: Option<Broker>,
 }
 
-/// How long the monitor waits for the worker's answer.
+/// Time that the monitor waits for the worker's reload result.
 const PATIENCE: Duration = Duration::from_secs(300);
 
-/// By how much reading and compiling step back behind traffic (nice(2)): they get a tenth of a processor that both want.
+/// Niceness of reload work (nice(2)), which gets about a tenth of a CPU that it shares with
+/// traffic.
 pub(super) const NICENESS: i32 = 10;
 
-/// As much stack as the first thread has by default, which reads the files at the start.
+/// Stack size of the reload thread, equal to the default of the main thread that loads the
+/// configuration at startup.
 const STACK: usize = 8 << 20;
 
-/// The message on a configuration without any address.
+/// Error message for a configuration without listeners.
 const IDLE: &str = "No enabled listener found (check for 'bind' directives) !";
 
-/// Why the running configuration stays; empty when everything has been said.
+/// Reason why a reload was rejected; empty if it has already been printed.
 type Refused = String;
 
 impl Reloader {
-    /// Reads and compiles, and tells what was found. Keywords that wait for the next start are warned about.
+    /// Reads and compiles the configuration. With `report`, prints the diagnostics and warns about
+    /// changes that need a restart.
     fn load(&self, world: &dyn World, previous: Option<&Plan>, report: bool) -> Result<Loaded, Refused> {
         self.messages.forget_warnings();
         let stage = Stage::Reload { threads: self.threads, previous, cluster: self.cluster.as_ref() };
@@ -72,7 +75,7 @@ impl Reloader {
         Ok(loaded)
     }
 
-    /// Warns about keywords that wait for the next start.
+    /// Warns about changed keywords that take effect only after a restart.
     fn tell_fixed(&self, loaded: &Loaded, messages: &Messages) {
         for name in cluster::changed(self.cluster.as_ref(), loaded.config.cluster.as_ref()) {
             let text = format!(
@@ -86,10 +89,11 @@ impl Reloader {
         }
     }
 
-    /// Finds out whether the process could run with another text in its first file, and changes nothing. Warnings.
+    /// Validates `text` as a replacement for the first configuration file, without changing
+    /// anything. Returns the warnings.
     ///
     /// # Errors
-    /// The messages that say why not.
+    /// Returns the diagnostics if the configuration cannot run.
     pub(crate) fn check(&self, text: Vec<u8>, previous: Option<&Plan>) -> Result<String, String> {
         let path = self.options.files.first().cloned().unwrap_or_default();
         let world = Draft::new(Surroundings::new(&self.options), path, text);
@@ -112,7 +116,8 @@ impl Reloader {
         checked.map_or_else(|()| Err(said.clone()), |()| Ok(said.clone()))
     }
 
-    /// Reloads in a single process: reads, binds and changes over.
+    /// Reloads in single-process mode: reads the files, binds new sockets and switches the engine
+    /// to the new plan.
     pub(crate) fn by_itself(&mut self, engine: &Engine) -> Result<(), Refused> {
         let running = engine.plan();
         let loaded = aside(|| self.load(&Surroundings::new(&self.options), Some(&running), true))?;
@@ -122,7 +127,8 @@ impl Reloader {
         Ok(())
     }
 
-    /// The monitor's side: reads, binds what `known` does not have, and has the worker change over.
+    /// Performs the monitor's side of a reload: reads the files, binds the addresses not in `known`
+    /// and has the worker switch over.
     pub(crate) fn through(
         &mut self,
         channel: &Channel,
@@ -150,7 +156,7 @@ impl Reloader {
                     broker.restrict(grants);
                 }
                 let before = std::mem::replace(&mut self.config, Arc::clone(&loaded.config));
-                // Dropping a large plan takes its time as well.
+                // Dropping a large plan is slow too, so do it at low priority.
                 aside(move || drop((before, loaded)));
                 Ok(())
             }
@@ -160,7 +166,8 @@ impl Reloader {
         }
     }
 
-    /// The worker's side: compiles what the monitor read over the running plan, and changes over.
+    /// Performs the worker's side of a reload: compiles the monitor's bundle on top of the running
+    /// plan and switches to it.
     pub(crate) fn by_monitor(
         &mut self,
         engine: &Engine,
@@ -172,7 +179,7 @@ impl Reloader {
         let loaded = aside(|| {
             let bundle = Bundle::from_file(file).map_err(|error| error.to_string())?;
             let replay = Replay::new(bundle, Surroundings::new(&self.options));
-            // The monitor has told what there is to tell.
+            // The monitor has already printed the diagnostics.
             self.load(&replay, Some(&running), false)
         })?;
         let sockets = Sockets::received(&listen::addresses(&running), &loaded.plan, fds)
@@ -182,7 +189,7 @@ impl Reloader {
         Ok(())
     }
 
-    /// What runs now.
+    /// Records `loaded` as the running configuration and renews the cluster credentials.
     fn take(&mut self, loaded: Loaded) {
         if let (Some(identity), Some(renewed)) = (&self.identity, &loaded.renewed) {
             identity.renew(renewed);
@@ -198,7 +205,7 @@ impl Reloader {
     }
 }
 
-/// The last message on files that cannot be run.
+/// Returns the final error message for a configuration that failed to load.
 fn last_word(failure: &Failure) -> String {
     match failure {
         Failure::NoFiles => "config : the configuration files are empty.".to_owned(),
@@ -206,8 +213,8 @@ fn last_word(failure: &Failure) -> String {
     }
 }
 
-/// Does something long on a thread that steps back behind those with traffic, and waits for it; where no thread can be made, on
-/// the calling one.
+/// Runs slow work on a low-priority thread and waits for the result. Falls back to the calling
+/// thread if none can be spawned.
 fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let work = Mutex::new(Some(work));
     let take = || work.lock().unwrap_or_else(PoisonError::into_inner).take();
@@ -223,12 +230,13 @@ fn aside<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     match (done, take()) {
         (Some(done), _) => done,
         (None, Some(work)) => work(),
-        // A thread that took the work has done it, or panicked, which has been passed on.
+        // If the thread took the closure, it either returned a result or its panic was propagated
+        // above.
         (None, None) => unreachable!("the work is done by one of two threads"),
     }
 }
 
-/// Keywords of the global section that differ and wait for the next start.
+/// Returns the `global` keywords that have changed but take effect only after a restart.
 fn fixed(before: &Global, now: &Global) -> Vec<&'static str> {
     let differs =
         |name: &'static str, read: fn(&Global) -> String| (read(before) != read(now)).then_some(name);
@@ -268,7 +276,7 @@ mod tests {
 
     #[test]
     fn what_is_done_aside_gets_on_where_others_always_want_its_processor() {
-        // Ten milliseconds of work.
+        // Calibrate how many work units take 10 ms of CPU time.
         let (begun, mut pieces) = (run_time(), 0);
         while run_time() < begun + Duration::from_millis(10) {
             piece();
@@ -291,21 +299,21 @@ mod tests {
             stop.store(true, Relaxed);
             turns
         });
-        // A hundred turns of 0.1 ms, and some that the kernel ends.
+        // Expect about 100 slices of 0.1 ms, plus some extra preemptions by the kernel.
         assert!(turns < 700, "{turns} turns");
     }
 
-    /// Some microseconds of work.
+    /// Performs a few microseconds of work.
     fn piece() {
         std::hint::black_box((0..10_000_u64).fold(1, |sum, number| std::hint::black_box(sum ^ number)));
     }
 
-    /// The time for which this thread has had a processor.
+    /// Returns the CPU time used by this thread.
     fn run_time() -> Duration {
         Duration::from(clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).unwrap())
     }
 
-    /// How often others had this thread's processor after it.
+    /// Returns the number of involuntary context switches of this thread.
     fn turns() -> i64 {
         getrusage(UsageWho::RUSAGE_THREAD).unwrap().involuntary_context_switches()
     }

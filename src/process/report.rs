@@ -1,4 +1,5 @@
-//! What a running proxy tells of its proxies and servers when a signal asks, in HAProxy's words.
+//! Proxy and server status messages that a running process prints in response to signals, in
+//! HAProxy's wording.
 
 use lb_core::compile::Plan;
 use lb_core::proxy::{Backend, Frontend, ProxyStats};
@@ -7,14 +8,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A section: both sides of it. A `listen` section has both.
+/// Frontend and backend side of a proxy section. A `listen` section has both.
 #[derive(Default)]
 struct Section<'a> {
     front: Option<&'a Arc<Frontend>>,
     back: Option<Arc<Backend>>,
 }
 
-/// Sections by id, which is their order in the file.
+/// Returns the proxy sections keyed by ID, which follows their order in the configuration.
 fn sections(plan: &Plan) -> BTreeMap<u32, Section<'_>> {
     let mut sections: BTreeMap<u32, Section<'_>> = BTreeMap::new();
     for front in &plan.frontends {
@@ -34,7 +35,7 @@ impl Section<'_> {
             .unwrap_or_default()
     }
 
-    /// `frontend`, or `proxy` for one that has a backend too.
+    /// Returns `proxy` for a section with a backend, otherwise `frontend`.
     fn kind(&self) -> &'static str {
         if self.back.is_some() { "proxy" } else { "frontend" }
     }
@@ -60,7 +61,7 @@ fn current(stats: Option<&ProxyStats>) -> u32 {
     stats.map_or(0, |stats| stats.current.load(Relaxed))
 }
 
-/// SIGUSR1: first those that listen, then the others.
+/// Returns the soft-stop messages (SIGUSR1), starting with the proxies that have listeners.
 pub(super) fn stopped(plan: &Plan) -> Vec<String> {
     let sections = sections(plan);
     let (listening, others): (Vec<_>, Vec<_>) = sections.values().partition(|section| section.listens());
@@ -71,7 +72,7 @@ pub(super) fn stopped(plan: &Plan) -> Vec<String> {
     lines.collect()
 }
 
-/// The time for a soft stop is over: those that still have connections.
+/// Returns a message for each proxy that still has connections when the soft stop times out.
 pub(super) fn hard_stopped(plan: &Plan) -> Vec<String> {
     let sections = sections(plan);
     let left = sections.values().map(|section| (section.name(), current(section.front_stats())));
@@ -80,12 +81,12 @@ pub(super) fn hard_stopped(plan: &Plan) -> Vec<String> {
         .collect()
 }
 
-/// SIGTTOU.
+/// Returns the messages for pausing the listeners (SIGTTOU).
 pub(super) fn paused(plan: &Plan) -> Vec<String> {
     of_listening(plan, "Paused")
 }
 
-/// SIGTTIN.
+/// Returns the messages for resuming the listeners (SIGTTIN).
 pub(super) fn resumed(plan: &Plan) -> Vec<String> {
     of_listening(plan, "Resumed")
 }
@@ -96,7 +97,7 @@ fn of_listening(plan: &Plan, what: &str) -> Vec<String> {
     listening.map(|section| format!("{what} {} {}.", section.kind(), section.name())).collect()
 }
 
-/// SIGHUP.
+/// Returns the dump of server states that SIGHUP prints.
 pub(super) fn servers(plan: &Plan) -> Vec<String> {
     let mut lines = vec!["SIGHUP received, dumping servers states.".to_owned()];
     for section in sections(plan).values() {

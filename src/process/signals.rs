@@ -1,4 +1,4 @@
-//! Signals as something to wait for beside other things.
+//! Signal delivery through a file descriptor, so that signals can be polled together with sockets.
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use nix::sys::signal::{SigSet, Signal};
@@ -9,20 +9,20 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::time::Instant;
 
-/// Holds all signals back until [`Signals::take`]: they wait, nothing is lost. Processes and threads made
-/// meanwhile hold them back too.
+/// Blocks all signals until [`Signals::take`], leaving them pending. Processes and threads created
+/// in the meantime inherit the mask.
 pub(crate) fn hold() {
-    let _ = SigSet::all().thread_block(); // fails for an invalid set only
+    let _ = SigSet::all().thread_block(); // fails only for an invalid signal set
 }
 
-/// Signals that the program answers itself.
+/// Pollable receiver of the signals that the process handles.
 pub(crate) struct Signals(SignalDelivery<UnixStream, SignalOnly>);
 
 impl Signals {
-    /// From here on these signals wait in the returned value, and the calling thread gets all signals again.
+    /// Installs handlers for `signals` and unblocks all signals on the calling thread.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket pair or a handler cannot be set up.
     pub(crate) fn take(signals: &[Signal]) -> io::Result<Self> {
         let (read, write) = UnixStream::pair()?;
         let numbers = signals.iter().map(|&signal| signal as i32);
@@ -31,7 +31,7 @@ impl Signals {
         Ok(Self(delivery))
     }
 
-    /// The signals that came since the last call.
+    /// Returns the signals received since the last call.
     pub(crate) fn arrived(&mut self) -> Vec<Signal> {
         self.0.pending().filter_map(|number| Signal::try_from(number).ok()).collect()
     }
@@ -43,28 +43,30 @@ impl AsFd for Signals {
     }
 }
 
-/// Waits until one of these can be read or is closed, or until the deadline. Says for each whether it is so.
+/// Waits until a descriptor is readable or closed, or the deadline passes. Returns the readiness of
+/// each source.
 ///
 /// # Errors
-/// The system's.
+/// Returns the error from `poll`.
 pub(crate) fn wait(sources: &[Option<BorrowedFd<'_>>], deadline: Option<Instant>) -> io::Result<Vec<bool>> {
     let sources: Vec<_> = sources.iter().map(|source| source.map(|fd| (fd, PollFlags::POLLIN))).collect();
     wait_for(&sources, deadline)
 }
 
-/// What is waited for: a descriptor, and whether it is to be read or written.
+/// A descriptor and the events to poll it for.
 pub(crate) type Source<'a> = (BorrowedFd<'a>, PollFlags);
 
-/// Waits until one of these is as wanted or is closed, or until the deadline. Says for each whether it is so.
+/// Waits until a descriptor has a requested event or is closed, or the deadline passes. Returns the
+/// readiness of each source.
 ///
 /// # Errors
-/// The system's.
+/// Returns the error from `poll`.
 pub(crate) fn wait_for(sources: &[Option<Source<'_>>], deadline: Option<Instant>) -> io::Result<Vec<bool>> {
     let mut polled: Vec<PollFd<'_>> =
         sources.iter().flatten().map(|&(fd, flags)| PollFd::new(fd, flags)).collect();
     let timeout = match deadline {
         None => PollTimeout::NONE,
-        // rounded up, so that a deadline has passed when its timeout has
+        // Round up, so that the deadline has passed when `poll` times out.
         Some(at) => {
             let left = at.saturating_duration_since(Instant::now()).as_millis() + 1;
             PollTimeout::try_from(left).unwrap_or(PollTimeout::MAX)
@@ -78,11 +80,11 @@ pub(crate) fn wait_for(sources: &[Option<Source<'_>>], deadline: Option<Instant>
     Ok(sources.iter().map(|source| source.is_some() && results.next().unwrap_or(false)).collect())
 }
 
-/// Ends the process as if it did not handle this signal.
+/// Terminates the process as the signal's default action would.
 pub(crate) fn die_by(signal: Signal) -> ! {
-    let _ = SigSet::all().thread_unblock(); // fails for an invalid set only
+    let _ = SigSet::all().thread_unblock(); // fails only for an invalid signal set
     let _ = signal_hook::low_level::emulate_default_handler(signal as i32);
-    // for signals whose default is not to end a process
+    // Reached only for signals whose default action does not terminate the process.
     std::process::exit(128 + signal as i32)
 }
 

@@ -1,4 +1,4 @@
-//! Drops the plans that reloads have left, once nothing runs on them.
+//! Frees the plans replaced by reloads, once no session uses them.
 
 use super::reload::NICENESS;
 use crate::sys;
@@ -7,10 +7,11 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::Duration;
 
-/// How long after one look whether a plan is still in use the next one is.
+/// Interval between checks of whether an old plan is still in use.
 const EACH: Duration = Duration::from_secs(1);
 
-/// A thread that steps back behind those with traffic. It begins with the first reload, and waits between them.
+/// Low-priority thread that frees old plans. It is started by the first reload and sleeps while
+/// there are none.
 pub(super) struct Sweeper {
     engine: Arc<Engine>,
     wake: Option<SyncSender<()>>,
@@ -21,10 +22,10 @@ impl Sweeper {
         Self { engine, wake: None }
     }
 
-    /// A reload has left a plan.
+    /// Wakes the thread, starting it if necessary, after a reload has replaced a plan.
     pub(super) fn reloaded(&mut self) {
         if let Some(wake) = &self.wake {
-            // A sweeper that has been woken, and does not know yet, looks anyway.
+            // If the channel is full, a wake-up is already pending.
             let _ = wake.try_send(());
             return;
         }
@@ -40,13 +41,13 @@ impl Sweeper {
         });
         match thread {
             Ok(_) => self.wake = Some(wake),
-            // The next reload tries again.
+            // No thread could be spawned: sweep once here and retry on the next reload.
             Err(_) => _ = self.engine.sweep(),
         }
     }
 }
 
-/// Looks again after a while, or when it is woken, as long as `sweep` leaves something; then waits until it is woken.
+/// Calls `sweep` every `each` while it reports remaining plans, and otherwise only when woken.
 fn run(sweep: impl Fn() -> bool, woken: &Receiver<()>, each: Duration) {
     loop {
         let some = sweep();
@@ -72,7 +73,7 @@ mod tests {
         let sweep = || {
             looks.set(looks.get() + 1);
             match looks.get() {
-                // Nothing is left; another reload comes.
+                // No plans remain, and another reload wakes the thread.
                 3 => wake.replace(None).is_some_and(|sender| {
                     let _ = sender.try_send(());
                     wake.set(Some(sender));

@@ -1,4 +1,4 @@
-//! The process that carries traffic: starts the engine, then answers signals until it is drained.
+//! The process that carries traffic: runs the engine and handles signals until it has drained.
 
 use super::channel::{Channel, Session, Word};
 use super::clerk::{Clerk, Office};
@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-/// Signals that a process with traffic answers.
+/// Signals that the worker handles.
 const SIGNALS: &[Signal] = &[
     Signal::SIGINT,
     Signal::SIGTERM,
@@ -31,18 +31,21 @@ const SIGNALS: &[Signal] = &[
     Signal::SIGTTIN,
 ];
 
-/// Without `hard-stop-after`, how long connections to virtual addresses may go on after SIGTERM.
+/// Time that connections to VIPs may continue after SIGTERM, if `hard-stop-after` is not set.
 const DEPARTURE: Duration = Duration::from_secs(30);
-/// After a hard stop, how long closing the rest may take.
+/// Time allowed for closing the remaining connections after a hard stop.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
-/// Serves until the engine has ended; returns the exit code. Ends the process by the signal where a signal ends it.
+/// Serves until the engine stops and returns the exit code. After a terminating signal, the process
+/// dies by that signal instead.
 ///
-/// `cluster`: this process as a node, whose end is this one's. `ready` is called once signals are answered. `monitor`: the other process, whose end is the end of this one.
-/// `clerk`: the clerk of the file of configuration, where this process has the privileges.
+/// - `cluster` is this process's cluster node, which stops together with it.
+/// - `monitor` is the channel to the monitor; the worker exits when it closes.
+/// - `clerk` is the config writer, if this process is the privileged one.
+/// - `ready` is called once signal handlers are installed.
 ///
 /// # Errors
-/// The system's, from setting up or waiting.
+/// Fails if setting up signal handling or waiting fails.
 pub(crate) fn serve(
     engine: Arc<Engine>,
     mut cluster: Option<Cluster>,
@@ -89,7 +92,7 @@ pub(crate) fn serve(
                         monitor.answer(&Err(text))?;
                     }
                 }
-                // The monitor is gone, or no monitor of ours.
+                // The monitor has exited or sent an unexpected message.
                 _ => return Ok(1),
             }
         }
@@ -99,7 +102,8 @@ pub(crate) fn serve(
         }
         for signal in signals.arrived() {
             match signal {
-                // The addresses move, and connections to them have a while to end; a second signal does not wait.
+                // Hand the VIPs over and let their connections drain. A second signal terminates
+                // immediately.
                 Signal::SIGTERM
                     if cluster.as_ref().is_some_and(Cluster::spares)
                         && engine.plan().permits.running() > 0
@@ -110,7 +114,7 @@ pub(crate) fn serve(
                     tell(report::stopped(&engine.plan()));
                 }
                 Signal::SIGINT | Signal::SIGTERM => {
-                    // The node ends with another in its place.
+                    // Dropping the node hands its VIPs over to another node.
                     drop(cluster.take());
                     engine.flush();
                     die_by(signal)
@@ -152,7 +156,7 @@ pub(crate) fn serve(
     }
 }
 
-/// The parts that read the configuration again, in a process without a monitor.
+/// Performs configuration checks and reloads in single-process mode.
 struct Desk<'a> {
     reloader: &'a mut Reloader,
     engine: &'a Engine,
@@ -184,7 +188,7 @@ impl Office for Desk<'_> {
     }
 }
 
-/// An event for each reload.
+/// Emits a `tracing` event for the outcome of a reload.
 fn told(outcome: &Result<(), String>) {
     match outcome {
         Ok(()) => tracing::info!("reloaded"),
@@ -192,7 +196,7 @@ fn told(outcome: &Result<(), String>) {
     }
 }
 
-/// A socket that closes when the engine has ended.
+/// Returns a socket that reaches EOF when the engine has stopped.
 fn watch(engine: Arc<Engine>) -> io::Result<UnixStream> {
     let (ended, held) = UnixStream::pair()?;
     std::thread::Builder::new().name("lb-drain".into()).spawn(move || {
@@ -202,13 +206,13 @@ fn watch(engine: Arc<Engine>) -> io::Result<UnixStream> {
     Ok(ended)
 }
 
-/// How far the end has come.
+/// Progress of the worker's shutdown.
 #[derive(Clone, Copy, Debug)]
 enum Stopping {
     No,
-    /// Connections finish; at the time, if there is one, they are closed.
+    /// Soft stop: connections drain until the optional deadline, when they are closed.
     Soft(Option<Instant>),
-    /// Connections were closed; at the time the process ends, come what may.
+    /// Hard stop: connections are being closed, and the process exits at the deadline regardless.
     Hard(Instant),
 }
 
@@ -221,7 +225,8 @@ impl Stopping {
         }
     }
 
-    /// True the first time. `limit`: how long connections may take where `hard-stop-after` says nothing.
+    /// Starts a soft stop, or returns `false` if one has already begun. `limit` is the drain
+    /// timeout if `hard-stop-after` is not set.
     fn begin(&mut self, engine: &Engine, limit: Option<Duration>) -> bool {
         let first = matches!(self, Self::No);
         if first {
@@ -233,7 +238,7 @@ impl Stopping {
         first
     }
 
-    /// Goes on to what is due; true if the process shall end.
+    /// Advances the shutdown if its deadline has passed. Returns `true` if the process should exit.
     fn proceed(&mut self, engine: &Engine, messages: &Messages) -> bool {
         if self.deadline().is_none_or(|at| Instant::now() < at) {
             return false;

@@ -1,4 +1,4 @@
-//! Where the master socket listens.
+//! Parses the `-S` argument and binds the master socket.
 
 use crate::sys;
 use lb_core::admin::Level;
@@ -8,21 +8,22 @@ use std::io;
 use std::net::ToSocketAddrs;
 use std::os::unix::fs::FileTypeExt;
 
-/// Connections that wait to be accepted.
+/// Listen backlog of the master socket.
 const BACKLOG: i32 = 64;
 
-/// Why there is no master socket.
+/// Error from opening the master socket.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
-    /// An option that it does not have.
+    /// An unknown option or an invalid option value.
     #[error("unknown option '{0}'; known are 'level user|operator|admin' and 'mode OCTAL'.")]
     Option(String),
-    /// The system's reason.
+    /// The address could not be bound.
     #[error("cannot listen on '{0}': {reason}.", reason = crate::load::reason(.1))]
     Listen(String, #[source] io::Error),
 }
 
-/// Opens what `-S` says: an address, then options and their values, all separated by commas.
+/// Binds the socket described by the `-S` argument: an address, then option names and values, all
+/// comma-separated.
 pub(super) fn open(words: &str) -> Result<(Socket, Level), OpenError> {
     let mut words = words.split(',');
     let address = words.next().unwrap_or_default();
@@ -61,14 +62,14 @@ pub(super) fn open(words: &str) -> Result<(Socket, Level), OpenError> {
     listen().map(|socket| (socket, level)).map_err(|error| OpenError::Listen(address.to_owned(), error))
 }
 
-/// `unix@PATH`, or a path from the root.
+/// Returns the Unix socket path of `unix@PATH` or of an absolute path.
 fn unix_path(address: &str) -> Option<&str> {
     address.strip_prefix("unix@").or_else(|| address.starts_with('/').then_some(address))
 }
 
 fn unix(path: &str, mode: Option<u32>) -> io::Result<Socket> {
     let socket = Socket::new(Domain::UNIX, Type::STREAM, None)?;
-    // what a former process left there
+    // Remove a stale socket left by an earlier process.
     if std::fs::symlink_metadata(path).is_ok_and(|file| file.file_type().is_socket()) {
         std::fs::remove_file(path)?;
     }

@@ -1,24 +1,24 @@
-//! The commands of the master socket.
+//! Commands of the master CLI.
 
 use super::View;
 use super::session::Session;
 use lb_core::admin::Level;
 
-/// A command.
+/// Specification of one master CLI command.
 pub(super) struct Command {
     pub(super) words: &'static [&'static str],
-    /// How to call it, where the words alone do not say so.
+    /// Usage shown by `help`, if it differs from the command's words.
     pub(super) usage: &'static str,
     pub(super) level: Level,
     pub(super) doc: &'static str,
     pub(super) run: fn(&mut Session, &mut View<'_>) -> Answer,
 }
 
-/// What a command comes to.
+/// Result of a master CLI command.
 pub(super) enum Answer {
-    /// Text, complete but for the empty line at its end.
+    /// Response text, without the terminating empty line.
     Text(String),
-    /// No text at all.
+    /// No output, not even the terminating empty line.
     Silent,
     Close,
 }
@@ -36,7 +36,8 @@ const fn prefix(usage: &'static str, doc: &'static str) -> Command {
     Command { words: &[], usage, level: Level::User, doc, run: |_, _| Answer::Silent }
 }
 
-/// All commands, in the order of `help`. Prefixes have no words: sessions take them off a line first.
+/// All commands, in `help` order. Prefix entries have no words, because the session strips prefixes
+/// before the lookup.
 pub(super) const COMMANDS: &[Command] = &[
     prefix("@!<pid>", "send a command to the <pid> process"),
     prefix("@<relative pid>", "send a command to the <relative pid> process"),
@@ -95,7 +96,7 @@ pub(super) const COMMANDS: &[Command] = &[
     row(&["quit"], Level::User, "disconnect", |_, _| Answer::Close),
 ];
 
-/// The commands of a level, as `help` prints them.
+/// Formats the commands available at `level`, as `help` prints them.
 pub(super) fn list(level: Level) -> String {
     let rows = COMMANDS.iter().filter(|row| row.level <= level);
     rows.map(|row| {
@@ -123,7 +124,8 @@ fn processes(view: &View<'_>) -> String {
         row("#<PID>", "<type>", "<reloads>", "<uptime>", "<version>"),
         row(&view.monitor.to_string(), "master", &reloads, &uptime, view.version),
         "# workers\n".to_owned(),
-        // A single process serves every configuration: it is never one of before.
+        // One worker serves every configuration, so there are never old workers and its reload
+        // count is 0.
         row(&view.master.worker().to_string(), "worker", "0", &uptime, view.version),
     ]
     .concat()

@@ -1,7 +1,9 @@
-//! The master socket (`-S`, management guide 9.4): commands to the monitor, and through it to the worker.
+//! The master CLI (`-S`, management guide section 9.4): commands for the monitor and, through it,
+//! the worker.
 //!
-//! It is served between signals by the monitor's one thread, so nothing here blocks: what a client does not take at once
-//! waits for it, and nothing more is read from it meanwhile.
+//! It runs on the monitor's main thread between signals, so no socket I/O here blocks. Output that
+//! a client has not read is buffered, and no more input is read from that client until the buffer
+//! is empty.
 
 mod address;
 mod command;
@@ -19,14 +21,14 @@ use std::time::{Duration, Instant};
 
 use super::signals::Source;
 
-/// Connections at once, as HAProxy's.
+/// Maximum number of concurrent connections, as in HAProxy.
 const MAX_CLIENTS: usize = 10;
-/// Longest line with its payload, as HAProxy's buffer.
+/// Maximum length of a command line including its payload, matching HAProxy's buffer size.
 const MAX_LINE: usize = 16 * 1024;
-/// Bytes of answers that wait for a client before more of them is asked for.
+/// Buffered output per client, in bytes, at which reading from the worker pauses.
 const MAX_OUTPUT: usize = 64 * 1024;
 
-/// The listening socket and its connections.
+/// The master CLI's listening socket and client connections.
 pub(crate) struct MasterSocket {
     listener: Socket,
     level: Level,
@@ -35,14 +37,14 @@ pub(crate) struct MasterSocket {
     reloads: Reloads,
 }
 
-/// How reloads went.
+/// Reload counters and logs for `show proc` and `show startup-logs`.
 #[derive(Debug, Default)]
 struct Reloads {
-    /// How many succeeded.
+    /// Number of successful reloads.
     done: u32,
-    /// How many have failed since the last one that did not.
+    /// Number of failed reloads since the last successful one.
     failed: u32,
-    /// What the last one told.
+    /// Messages logged by the last reload.
     logs: String,
 }
 
@@ -61,38 +63,39 @@ impl Reloads {
 struct Client {
     socket: Socket,
     input: Vec<u8>,
-    /// What it is still to be sent.
+    /// Output not yet sent to the client.
     output: Vec<u8>,
     session: Session,
-    /// The worker's answer to its last command.
+    /// Socket on which the worker's response to the current command arrives.
     worker: Option<Socket>,
-    /// The client has said all that it will.
+    /// Whether the client has closed its sending side.
     ended: bool,
 }
 
-/// What a reload came to.
+/// Outcome of a reload.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Reloaded {
-    /// The new configuration runs; else the one before does.
+    /// Whether the new configuration is running; otherwise the previous one still is.
     pub(crate) success: bool,
-    /// What was told about it.
+    /// Messages logged during the reload.
     pub(crate) logs: String,
 }
 
-/// What the monitor does for commands.
+/// Operations of the monitor that master CLI commands use.
 pub(crate) trait Master {
-    /// The worker's process id.
+    /// Returns the worker's PID.
     fn worker(&self) -> i32;
-    /// Reads the configuration again. `hard`: what runs on the one before ends at once.
+    /// Reloads the configuration. With `hard`, sessions on the previous configuration are closed
+    /// immediately.
     fn reload(&mut self, hard: bool) -> Reloaded;
-    /// Has the worker serve a session of the runtime API on this socket.
+    /// Hands a runtime API session on `socket` over to the worker, with the input already read.
     ///
     /// # Errors
-    /// The worker cannot be told.
+    /// Fails if the session cannot be sent to the worker.
     fn pass(&mut self, socket: OwnedFd, level: Level, said: Vec<u8>) -> io::Result<()>;
 }
 
-/// What commands may see, and what they leave to do.
+/// Monitor state and operations available to a command.
 struct View<'a> {
     version: &'static str,
     monitor: i32,
@@ -102,28 +105,29 @@ struct View<'a> {
 }
 
 impl MasterSocket {
-    /// Binds what `-S` says: an address, and options behind commas.
+    /// Binds the master socket from the `-S` argument: an address followed by comma-separated
+    /// options.
     ///
     /// # Errors
-    /// What is wrong with the words, or what the system refuses.
+    /// Fails if an option is invalid or the address cannot be bound.
     pub(crate) fn open(words: &str) -> Result<Self, OpenError> {
         let (listener, level) = address::open(words)?;
         let (clients, started) = (Vec::new(), Instant::now());
         Ok(Self { listener, level, clients, started, reloads: Reloads::default() })
     }
 
-    /// Notes a reload that no command asked for.
+    /// Records a reload that was not triggered through the master CLI.
     pub(crate) fn note(&mut self, outcome: &Reloaded) {
         self.reloads.count(outcome);
     }
 
-    /// What to wait for.
+    /// Returns the descriptors and events to poll.
     pub(crate) fn sources(&self) -> impl Iterator<Item = Source<'_>> {
         let listener = (self.clients.len() < MAX_CLIENTS).then(|| (self.listener.as_fd(), PollFlags::POLLIN));
         listener.into_iter().chain(self.clients.iter().flat_map(Client::sources))
     }
 
-    /// Accepts, reads and answers whatever is there.
+    /// Accepts pending connections and serves all clients without blocking.
     pub(crate) fn serve(&mut self, master: &mut dyn Master) {
         while self.clients.len() < MAX_CLIENTS
             && let Ok((socket, _)) = self.listener.accept()
@@ -167,7 +171,7 @@ impl Client {
         own.into_iter().chain(worker.map(|worker| (worker.as_fd(), PollFlags::POLLIN)))
     }
 
-    /// False when the connection has ended.
+    /// Serves the client until it would block. Returns `false` when the connection is finished.
     fn serve(&mut self, view: &mut View<'_>) -> bool {
         self.talk(view).unwrap_or(false)
     }
@@ -207,7 +211,7 @@ impl Client {
         }
     }
 
-    /// Sends what waits; false while some of it still does.
+    /// Writes the buffered output. Returns `false` if some remains.
     fn flush(&mut self) -> io::Result<bool> {
         while !self.output.is_empty() {
             match self.socket.write(&self.output) {
@@ -223,7 +227,7 @@ impl Client {
     fn ask_worker(&mut self, level: Level, said: Vec<u8>, view: &mut View<'_>) -> io::Result<()> {
         let (near, far) = Socket::pair(socket2::Domain::UNIX, socket2::Type::STREAM, None)?;
         near.set_nonblocking(true)?;
-        // Nothing more is said: the session ends with its answer.
+        // Shut down the sending side, so that the worker ends the session after its response.
         near.shutdown(std::net::Shutdown::Write)?;
         view.master.pass(far.into(), level, said)?;
         self.worker = Some(near);
@@ -231,7 +235,7 @@ impl Client {
     }
 }
 
-/// Reads what is there; none: nothing for now.
+/// Appends available bytes to `into` and returns their number, or `None` if the read would block.
 fn read(socket: &mut Socket, into: &mut Vec<u8>) -> io::Result<Option<usize>> {
     let mut buffer = [0; 4096];
     loop {

@@ -1,36 +1,36 @@
-//! The dialogue of a connection: lines in, answers out.
+//! Sans-I/O master CLI session, which turns input lines into replies.
 
 use super::View;
 use super::command::{Answer, COMMANDS, list};
 use lb_core::admin::{self, Level};
 use std::collections::VecDeque;
 
-/// What a connection remembers from line to line.
+/// State of a master CLI connection between commands.
 #[derive(Debug)]
 pub(super) struct Session {
     pub(super) level: Level,
     pub(super) prompt: bool,
-    /// Commands without a prefix are the worker's.
+    /// Whether commands without a prefix go to the worker.
     worker: bool,
-    /// Modes that the worker's commands are to have: `expert-mode`, `experimental-mode`.
+    /// Whether `expert-mode` and `experimental-mode` are on for commands sent to the worker.
     modes: [bool; 2],
-    /// Commands of the last line that have had no turn yet, with their payload.
+    /// Remaining commands of the current line, each with its payload.
     waiting: VecDeque<(String, String)>,
-    /// The session had a line, and says nothing more without a prompt.
+    /// Whether a line has been received, after which a non-interactive session closes.
     done: bool,
 }
 
-/// What is to be done next.
+/// Next action for the connection to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Reply {
-    /// This is to be sent.
+    /// Send this text to the client.
     Text(String),
-    /// The worker answers to this.
+    /// Forward this command to the worker and relay its response.
     Worker {
         level: Level,
         said: Vec<u8>,
     },
-    /// The worker has the connection from now on; this was said already.
+    /// Hand the connection over to the worker, with the input already read.
     HandOver {
         level: Level,
         said: Vec<u8>,
@@ -38,15 +38,16 @@ pub(super) enum Reply {
     Close,
 }
 
-/// Modes that hold for all commands after them, though each has a session of its own in the worker.
+/// Modes that persist across commands. They are prepended to each one, because each runs in a new
+/// worker session.
 const MODES: [&str; 2] = ["expert-mode", "experimental-mode"];
 
-/// The process that a command is for.
+/// Process that a command is addressed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Target {
     Master,
     Worker,
-    /// The worker, with all that follows.
+    /// The worker, for the rest of the session (`@@`).
     Whole,
 }
 
@@ -55,7 +56,7 @@ impl Session {
         Self { level, prompt: false, worker: false, modes: [false; 2], waiting: VecDeque::new(), done: false }
     }
 
-    /// What the next command comes to; none: there is none yet.
+    /// Processes the next command, or returns `None` if more input is needed.
     pub(super) fn next(&mut self, input: &mut Vec<u8>, view: &mut View<'_>) -> Option<Reply> {
         if self.waiting.is_empty() {
             if self.done && !self.prompt && !input.contains(&b'\n') {
@@ -63,7 +64,7 @@ impl Session {
             }
             let (line, payload) = take_line(input)?;
             self.done = true;
-            // A payload belongs to the last command of its line.
+            // A payload belongs to the last command on its line.
             let mut commands: VecDeque<_> = admin::commands(&line)
                 .into_iter()
                 .map(|command| (command.to_owned(), String::new()))
@@ -77,7 +78,7 @@ impl Session {
         Some(self.command(&command, &payload, view))
     }
 
-    /// The prompt, where it is due.
+    /// Returns the prompt in interactive mode once the line is finished, otherwise an empty string.
     pub(super) fn prompt(&self, view: &View<'_>) -> String {
         match (self.prompt && self.waiting.is_empty(), self.worker) {
             (false, _) => String::new(),
@@ -113,13 +114,14 @@ impl Session {
             Target::Whole => {
                 let mut all = said(rest);
                 for (command, payload) in self.waiting.drain(..) {
-                    // Only the last command has a payload: what is before this one ends with its line's end.
+                    // Replace the trailing newline with `;`. Only the last command can have a
+                    // payload, so nothing else is lost.
                     all.pop();
                     all.extend(format!(";{command}\n{payload}").into_bytes());
                 }
                 return Reply::HandOver { level, said: all };
             }
-            // A prefix alone is for all commands after it.
+            // A prefix without a command selects the target of all later commands.
             _ if rest.is_empty() && text.starts_with('@') => {
                 self.worker = target == Target::Worker;
                 return Reply::Text(self.prompt(view));
@@ -136,11 +138,12 @@ impl Session {
         Reply::Text(text + &self.prompt(view))
     }
 
-    /// Takes a mode, or a lower level, for the worker's commands; none: the command is another.
+    /// Handles a command that sets a mode or lowers the level for worker commands. Returns `None`
+    /// for any other command.
     fn set_mode(&mut self, text: &str) -> Option<String> {
         let mut words = text.split_whitespace();
         let mode = words.next()?;
-        // Rights that are given up are so for the worker's commands, too.
+        // A lowered access level must also apply to later commands sent to the worker.
         if let ("operator" | "user", true) = (mode, self.worker) {
             self.level = self.level.min(if mode == "user" { Level::User } else { Level::Operator });
             return Some(String::new());
@@ -155,7 +158,7 @@ impl Session {
         Some(String::new())
     }
 
-    /// Answers a command of the monitor's own.
+    /// Runs a command addressed to the monitor.
     fn own(&mut self, text: &str, line: &str, view: &mut View<'_>) -> Answer {
         let words: Vec<&str> = text.split_whitespace().collect();
         if words.is_empty() {
@@ -176,7 +179,8 @@ impl Session {
     }
 }
 
-/// The first line, and its payload with the line that ends it, once both are there.
+/// Removes the first line and its payload, including the end marker, from `input`. Returns `None`
+/// until both are complete.
 fn take_line(input: &mut Vec<u8>) -> Option<(String, Option<String>)> {
     let end = input.iter().position(|&byte| byte == b'\n')?;
     let line = String::from_utf8_lossy(input.get(..end)?).trim_end_matches('\r').to_owned();
@@ -197,7 +201,7 @@ fn take_line(input: &mut Vec<u8>) -> Option<(String, Option<String>)> {
     Some((line, payload))
 }
 
-/// The process that a prefix means; none: there is no such process.
+/// Resolves an `@` prefix to its target process, or `None` if there is no such process.
 fn target(word: &str, view: &View<'_>) -> Option<Target> {
     let (name, whole) = match word.strip_prefix("@@") {
         Some(name) => (name, true),
@@ -222,7 +226,7 @@ mod tests {
     use std::os::fd::OwnedFd;
     use std::time::Duration;
 
-    /// A monitor whose reloads come to this.
+    /// Fake monitor whose reloads all return `outcome`.
     #[derive(Default)]
     struct Fake {
         outcome: Reloaded,
@@ -244,7 +248,7 @@ mod tests {
         }
     }
 
-    /// All replies to an input, as the monitor would give them.
+    /// Feeds `input` to the session and collects all replies.
     fn replies(session: &mut Session, master: &mut Fake, input: &str) -> Vec<Reply> {
         let mut reloads = Reloads { done: 2, ..Reloads::default() };
         let mut input = input.as_bytes().to_vec();
