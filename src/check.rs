@@ -1,4 +1,4 @@
-//! `-c`: is the configuration good, and what does lb not do with it as HAProxy does?
+//! `-c`: validates the configuration and reports where lb would behave differently from HAProxy.
 
 use crate::cli::Options;
 use crate::cluster::Membership;
@@ -8,17 +8,19 @@ use crate::report::{Form, Report};
 use haproxy_cfg_parser::model::Config;
 use std::sync::Arc;
 
-/// Tells the verdict on a configuration that loaded, and the report; returns the exit code.
+/// Prints the result and the compatibility report for a configuration that loaded. Returns the exit
+/// code.
 pub(crate) fn good(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
     let code = verdict(loaded, options, messages);
-    // A good file is checked in silence, as by HAProxy, unless the report is asked for.
+    // Like HAProxy, print nothing more for a valid configuration, unless the report was requested.
     if code == 1 || options.report.is_some() {
         tell(&loaded.config, code, options, messages);
     }
     code
 }
 
-/// Tells why a configuration did not load, and the report; returns the exit code.
+/// Prints the error and the compatibility report for a configuration that failed to load. Returns
+/// the exit code.
 pub(crate) fn bad(failure: &Failure, options: &Options, messages: &Messages) -> u8 {
     messages.alert(failure.text());
     if let Failure::Refused(_, config) = failure {
@@ -35,7 +37,7 @@ fn tell(config: &Arc<Config>, code: u8, options: &Options, messages: &Messages) 
 }
 
 fn verdict(loaded: &Loaded, options: &Options, messages: &Messages) -> u8 {
-    // JSON stands alone on standard output.
+    // With `--json`, stdout must contain only the JSON.
     let print = |text| {
         if options.report != Some(Form::Json) {
             messages.print(text);

@@ -1,9 +1,10 @@
-//! `-cc`: does a condition of the configuration language hold?
+//! `-cc`: evaluates a conditional expression of the configuration language.
 
 use crate::message::Messages;
 use haproxy_cfg_parser::{World, evaluate_condition};
 
-/// The exit code: 0 if the condition holds, 1 if not, 2 if it cannot be evaluated.
+/// Returns the exit code: 0 if the condition is true, 1 if it is false, 2 if it cannot be
+/// evaluated.
 pub(crate) fn evaluate(condition: &str, world: &dyn World, messages: &Messages) -> u8 {
     match evaluate_condition(condition, world) {
         Ok(true) => 0,

@@ -1,4 +1,4 @@
-//! `-dK`: the keywords that this build acts on, in the form of HAProxy's own lists.
+//! `-dK`: lists the keywords that this build implements, in HAProxy's format.
 
 use haproxy_cfg_parser::model::Class;
 use haproxy_cfg_parser::tables::{self, acl, converter, fetch, reach::Stage};
@@ -6,7 +6,7 @@ use lb_core::compile::{Support, supports};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-/// A class of keywords: its name, its one line of help, its list.
+/// A keyword class of `-dK`: its name, help text, heading and keyword list.
 struct List {
     name: &'static str,
     doc: &'static str,
@@ -31,7 +31,8 @@ const LISTS: &[List] = &[
     List { name: "smp", doc: "sample fetch functions", title: "sample fetch functions", lines: fetches },
 ];
 
-/// The lists of the named classes, separated by commas; `all` for all, `help` for the classes themselves.
+/// Formats the keyword lists for a comma-separated list of classes. `all` selects every class;
+/// `help` lists the classes.
 pub(crate) fn list(classes: &str) -> String {
     let asked: Vec<&str> = classes.split(',').collect();
     let mut text = String::new();
@@ -50,7 +51,7 @@ pub(crate) fn list(classes: &str) -> String {
     text
 }
 
-/// For classes without sections.
+/// Returns whether a keyword that belongs to no section is fully supported.
 fn acts_on(class: Class, name: &str) -> bool {
     supports(class, "", name) == Support::Full
 }

@@ -1,4 +1,4 @@
-//! From the command line's files to everything that runs can be made of.
+//! Reads, validates and compiles the configuration files given on the command line.
 
 use crate::cli::{Action, Options};
 use crate::cluster::{self, Membership};
@@ -15,26 +15,26 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// A configuration that is good, and what was made of it.
+/// A valid configuration and everything derived from it.
 pub(crate) struct Loaded {
-    /// The configuration, with the command line's values put in.
+    /// The parsed configuration, with command-line overrides applied.
     pub(crate) config: Arc<Config>,
-    /// The user that the worker becomes.
+    /// User and group that the worker switches to.
     pub(crate) identity: Identity,
-    /// Descriptors and connections.
+    /// File descriptor and connection limits.
     pub(crate) limits: Limits,
-    /// What the engine runs.
+    /// The compiled configuration that the engine runs.
     pub(crate) plan: Arc<Plan>,
-    /// This process as a node of a cluster, at the start.
+    /// This node's cluster settings; only set at startup.
     pub(crate) membership: Option<Membership>,
-    /// What a node that runs proves itself by from now on.
+    /// Cluster credentials read on a reload, which replace those of the running node.
     pub(crate) renewed: Option<lb_cluster::transport::Identity>,
-    /// The process only votes in a cluster.
+    /// Whether the process is a cluster witness, which only votes.
     pub(crate) is_witness: bool,
 }
 
 impl Loaded {
-    /// There is something to do.
+    /// Returns whether there is a reason to run: a listener, a stats socket or the witness role.
     pub(crate) fn listens(&self) -> bool {
         let proxies = &self.config.proxies;
         self.is_witness
@@ -43,19 +43,19 @@ impl Loaded {
     }
 }
 
-/// Why nothing can run. What there was to say about the files is said already.
+/// Reason why loading failed. Diagnostics about the files have already been printed.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// The files came to nothing: show the usage.
+    /// No configuration file was found; the caller prints the usage.
     NoFiles,
-    /// This remains to be said.
+    /// A fatal error, with the message still to be printed.
     Fatal(String),
-    /// The configuration was read and is wrong; this remains to be said.
+    /// The configuration was parsed but is invalid. Holds the final message still to be printed.
     Refused(&'static str, Arc<Config>),
 }
 
 impl Failure {
-    /// What remains to be said.
+    /// Returns the message that the caller still has to print.
     pub(crate) fn text(&self) -> &str {
         match self {
             Self::NoFiles => "",
@@ -65,19 +65,20 @@ impl Failure {
     }
 }
 
-/// When a configuration is read.
+/// Whether a configuration is loaded at startup or on a reload.
 #[derive(Clone, Copy)]
 pub(crate) enum Stage<'a> {
-    /// Before anything runs.
+    /// Initial load, before anything runs.
     Start,
-    /// While a plan runs, on so many threads (none: in a process that carries no traffic), and maybe a node of a cluster.
+    /// Reload, with the engine's thread count (0 in a process that carries no traffic), the running
+    /// plan and the running cluster settings.
     Reload { threads: usize, previous: Option<&'a Plan>, cluster: Option<&'a Cluster> },
 }
 
-/// The environment that the program was started in: each reload begins with it again.
+/// Environment at startup, from which every reload starts again.
 static ENVIRONMENT: OnceLock<Vec<(String, String)>> = OnceLock::new();
 
-/// Reads, checks and compiles the configuration before anything runs, and tells what was found.
+/// Reads, validates and compiles the configuration at startup, printing all diagnostics.
 ///
 /// # Errors
 /// A [`Failure`]; the exit code is then 1.
@@ -86,7 +87,8 @@ pub(crate) fn load(options: &Options, messages: &Messages) -> Result<Loaded, Fai
     load_in(options, messages, &Surroundings::new(options), Stage::Start)
 }
 
-/// What is done once: the folder, and variables for configurations.
+/// Performs the one-time setup: changes the working directory and sets the predefined environment
+/// variables.
 fn prepare(options: &Options) -> Result<(), Failure> {
     if let Some(directory) = &options.directory {
         std::env::set_current_dir(directory).map_err(|error| {
@@ -102,7 +104,7 @@ fn prepare(options: &Options) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Reads, checks and compiles the configuration as `world` shows it, and tells what was found.
+/// Reads, validates and compiles the configuration through `world`, printing all diagnostics.
 ///
 /// # Errors
 /// A [`Failure`].
@@ -118,7 +120,7 @@ pub(crate) fn load_in(
 
     let identity = match stage {
         Stage::Start => Identity::resolve(&config).map_err(|error| found.push(error)).unwrap_or_default(),
-        // The processes stay who they are.
+        // A reload cannot change the user or group.
         Stage::Reload { .. } => Identity::default(),
     };
     overrule(&mut config, options);
@@ -138,7 +140,7 @@ pub(crate) fn load_in(
     if let Stage::Start = stage {
         sys::replace_environment(&config.environment).map_err(|error| Failure::Fatal(error.to_string()))?;
     }
-    // A node stays what it was started as.
+    // A reload keeps the cluster settings that the node was started with.
     let node = match stage {
         Stage::Start => config.cluster.clone(),
         Stage::Reload { cluster, .. } => cluster.cloned(),
@@ -159,7 +161,7 @@ pub(crate) fn load_in(
     let limits = limits::plan(&config, config.global.maxconn, threads as u64, present);
     let maxconn = limits.maxconn;
     let config = Arc::new(config);
-    // A configuration that is only checked needs no counters for the threads that it asks for.
+    // `-c` compiles for one thread, to avoid allocating per-thread counters that it will not use.
     let threads = if matches!(options.action, Action::Check) { 1 } else { threads };
     let compiled =
         compile::compile(&config, &compile::Options { threads, maxconn, world, previous, held: &held });
@@ -178,7 +180,7 @@ pub(crate) fn load_in(
     Ok(Loaded { config, identity, limits, plan: Arc::new(plan), membership, renewed, is_witness })
 }
 
-/// Virtual addresses that nothing listens on.
+/// Returns a warning for each VIP that no frontend listens on.
 fn unserved(node: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
     let serves = |ip: &IpAddr| plan.binds.iter().any(|spec| covers(&spec.address, ip));
     let idle = node.addresses.iter().filter(|address| !serves(&address.ip));
@@ -196,7 +198,7 @@ fn unserved(node: &Cluster, plan: &Plan) -> Vec<Diagnostic> {
     .collect()
 }
 
-/// True where a socket bound to an address takes connections to `ip`.
+/// Returns whether a socket bound to `address` accepts connections to `ip`.
 fn covers(address: &Address, ip: &IpAddr) -> bool {
     match address {
         Address::Inet { host: Host::Any | Host::AnyV4, .. } => ip.is_ipv4(),
@@ -208,10 +210,10 @@ fn covers(address: &Address, ip: &IpAddr) -> bool {
     }
 }
 
-/// The last word on files that cannot be run.
+/// Final message for an invalid configuration.
 const FATAL: &str = "config : Fatal errors found in configuration.";
 
-/// Variables that configurations may use (manual 2.3).
+/// Sets the predefined `HAPROXY_*` environment variables (HAProxy manual, section 2.3).
 fn announce_surroundings(options: &Options) -> io::Result<()> {
     let files: Vec<_> = options.files.iter().map(|file| file.to_string_lossy()).collect();
     let host =
@@ -248,7 +250,7 @@ pub(crate) fn sources(options: &Options, world: &dyn World) -> Result<Vec<parser
     if sources.is_empty() { Err(Failure::NoFiles) } else { Ok(sources) }
 }
 
-/// What the command line says counts before what the files say.
+/// Applies command-line options, which override the configuration files.
 fn overrule(config: &mut Config, options: &Options) {
     if options.maxconn.is_some() {
         config.global.maxconn = options.maxconn;
@@ -269,7 +271,8 @@ fn overrule(config: &mut Config, options: &Options) {
     }
 }
 
-/// Shows findings; after those of a file with wrong lines, names the file. True if there were errors.
+/// Prints the diagnostics, naming each file with errors after its last diagnostic. Returns whether
+/// there were errors.
 fn tell_by_file(config: &Config, found: &[Diagnostic], messages: &Messages) -> bool {
     let mut wrong = config.wrong_files.iter().peekable();
     for (index, finding) in found.iter().enumerate() {
@@ -281,24 +284,24 @@ fn tell_by_file(config: &Config, found: &[Diagnostic], messages: &Messages) -> b
     found.iter().any(|finding| finding.severity == Severity::Alert)
 }
 
-/// The system's words without Rust's number behind them.
+/// Returns the OS error text without Rust's `(os error N)` suffix.
 pub(crate) fn reason(error: &io::Error) -> String {
     error
         .raw_os_error()
         .map_or_else(|| error.to_string(), |number| nix::errno::Errno::from_raw(number).desc().to_owned())
 }
 
-/// Options of `enabled()` that a program on Linux has, unless the command line switches them off.
+/// Options for which `enabled()` is true on Linux, unless they are disabled on the command line.
 const STARTED_WITH: [&str; 6] = ["EPOLL", "POLL", "SPLICE", "FAST-FORWARD", "GETADDRINFO", "REUSEPORT"];
 
-/// The real surroundings, with this build's features and the command line's switches.
+/// The parser's view of the real system, with this build's features and the command-line switches.
 pub(crate) struct Surroundings {
     system: SystemWorld,
     disabled: Vec<&'static str>,
 }
 
 impl Surroundings {
-    /// As the command line has them.
+    /// Creates the environment described by the command-line options.
     pub(crate) fn new(options: &Options) -> Self {
         let features = version::features().map(str::to_owned).collect();
         let system =

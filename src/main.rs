@@ -1,4 +1,5 @@
-//! `lb`, a HAProxy-compatible load balancer: command line, process life and wiring. The proxy is `lb-core`.
+//! `lb`, a HAProxy-compatible load balancer: command line, process management and wiring. The proxy
+//! itself is in `lb-core`.
 
 mod check;
 mod cli;
@@ -47,7 +48,8 @@ fn main() -> ExitCode {
     ExitCode::from(code)
 }
 
-/// What has to do with a cluster and with no file of configuration.
+/// Runs an `lb cluster` subcommand, which needs no configuration to be loaded. Returns the exit
+/// code.
 fn cluster_command(words: &[String]) -> u8 {
     if words.iter().any(|word| matches!(word.as_str(), "--help" | "-h")) || words == ["help"] {
         show(if words.first().is_some_and(|verb| verb == "push") {
@@ -74,7 +76,8 @@ fn cluster_command(words: &[String]) -> u8 {
     }
 }
 
-/// Gives a file to all nodes; the exit code tells scripts what became of it.
+/// Runs `lb cluster push`. Returns exit code 0 on success, 1 if the push was refused and 2 if its
+/// outcome is unknown.
 fn push(words: &[String]) -> u8 {
     let (code, text) = match cluster::push::command(words) {
         Ending::Done(text) => {
@@ -130,7 +133,8 @@ fn load_and_go(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
     match options.action {
         Action::Check => {
             let code = check::good(&loaded, options, messages);
-            // The process ends: to give a large plan back piece by piece would be a good part of its time.
+            // Skip the destructors: the process is about to exit, and freeing a large plan would
+            // take much of its run time.
             std::mem::forget(loaded);
             code
         }
@@ -141,11 +145,11 @@ fn load_and_go(options: &Arc<Options>, messages: &Arc<Messages>) -> u8 {
 fn show_usage() -> u8 {
     show(&version::text(cli::VersionForm::Plain));
     let name = std::env::args().next().unwrap_or_else(|| "lb".to_owned());
-    let _ = std::io::stderr().lock().write_all(cli::usage(&name).as_bytes()); // nobody to tell if it is closed
+    let _ = std::io::stderr().lock().write_all(cli::usage(&name).as_bytes()); // a write error cannot be reported anywhere
     1
 }
 
 /// Writes to standard output.
 fn show(text: &str) {
-    let _ = std::io::stdout().lock().write_all(text.as_bytes()); // nobody to tell if it is closed
+    let _ = std::io::stdout().lock().write_all(text.as_bytes()); // a write error cannot be reported anywhere
 }

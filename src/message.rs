@@ -1,4 +1,4 @@
-//! What the program tells its user on stderr, in HAProxy's form: `[ALERT]    (pid) : text`.
+//! Messages to the user on stderr, in HAProxy's format: `[ALERT]    (pid) : text`.
 
 use crate::version;
 use haproxy_cfg_parser::{Diagnostic, Severity, raw};
@@ -7,47 +7,48 @@ use std::io::Write;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{LazyLock, Mutex};
 
-/// Writes messages, and remembers what was written.
+/// Prints messages, counts warnings and optionally records the output.
 ///
-/// The first warning or alert is preceded by two lines that name the version and the program, until
-/// [`Messages::started`] says that the program runs.
+/// Until [`Messages::started`] is called, the first warning or alert is preceded by two notices
+/// with the version and the path of the executable.
 #[derive(Debug, Default)]
 pub(crate) struct Messages {
     quiet: AtomicBool,
     show_diag: bool,
     introduced: AtomicBool,
     warnings: AtomicUsize,
-    /// What was told since [`Messages::record`], if it is kept.
+    /// Messages captured during [`Messages::record`]; `None` when not recording.
     record: Mutex<Option<String>>,
 }
 
 impl Messages {
-    /// `quiet`: writes nothing. `show_diag`: writes the lowest severity too (`-dD`).
+    /// Creates a printer. `quiet` suppresses all output; `show_diag` enables `[DIAG]` messages
+    /// (`-dD`).
     pub(crate) fn new(quiet: bool, show_diag: bool) -> Self {
         Self { quiet: AtomicBool::new(quiet), show_diag, ..Self::default() }
     }
 
-    /// What keeps the program from doing what it was asked.
+    /// Prints an `[ALERT]`, for an error that prevents the requested operation.
     pub(crate) fn alert(&self, text: &str) {
         self.tell(Severity::Alert, text);
     }
 
-    /// What the user should look at.
+    /// Prints and counts a `[WARNING]`.
     pub(crate) fn warning(&self, text: &str) {
         self.tell(Severity::Warning, text);
     }
 
-    /// What happened.
+    /// Prints an informational `[NOTICE]`.
     pub(crate) fn notice(&self, text: &str) {
         self.tell(Severity::Notice, text);
     }
 
-    /// A finding about the configuration.
+    /// Prints a configuration diagnostic at its own severity.
     pub(crate) fn diagnostic(&self, diagnostic: &Diagnostic) {
         self.tell(diagnostic.severity, &raw::shown(&diagnostic.message));
     }
 
-    /// Any of these.
+    /// Prints a message with the given severity.
     pub(crate) fn tell(&self, severity: Severity, text: &str) {
         if severity == Severity::Diag && !self.show_diag {
             return;
@@ -76,7 +77,8 @@ impl Messages {
         write_as(severity, &told);
     }
 
-    /// Does something and gives back what it had told, shown or not, as far as there was not too much of it.
+    /// Runs `act` and returns its result with the messages it produced, even in quiet mode, up to
+    /// about `LONGEST_RECORD` bytes.
     pub(crate) fn record<T>(&self, act: impl FnOnce() -> T) -> (T, String) {
         let set =
             |value| self.record.lock().ok().and_then(|mut record| std::mem::replace(&mut *record, value));
@@ -85,31 +87,32 @@ impl Messages {
         (result, set(None).unwrap_or_default())
     }
 
-    /// Counts warnings from 0 again: another configuration is read.
+    /// Resets the warning count before another configuration is loaded.
     pub(crate) fn forget_warnings(&self) {
         self.warnings.store(0, Ordering::Relaxed);
     }
 
-    /// Lines for stdout (`-c`); not shown when quiet.
+    /// Prints a line to stdout (used by `-c`), unless quiet.
     pub(crate) fn print(&self, text: &str) {
         if !self.is_quiet() {
-            let _ = writeln!(std::io::stdout().lock(), "{text}"); // nobody to tell if stdout is closed
+            let _ = writeln!(std::io::stdout().lock(), "{text}"); // a write error cannot be reported anywhere
         }
     }
 
-    /// Lines for stderr that are no message; not made when quiet.
+    /// Writes unprefixed text to stderr. In quiet mode the text is not even built.
     pub(crate) fn block(&self, text: impl FnOnce() -> String) {
         if !self.is_quiet() {
             write(&text());
         }
     }
 
-    /// The program runs: from here on messages come without an introduction.
+    /// Marks startup as complete, after which the version notices are no longer printed.
     pub(crate) fn started(&self) {
         self.introduced.store(true, Ordering::Relaxed);
     }
 
-    /// From here on nothing is written, if `quiet` (the file's keyword of that name).
+    /// Suppresses all further output if `quiet` is set (the `quiet` keyword of the `global`
+    /// section).
     pub(crate) fn hush(&self, quiet: bool) {
         self.quiet.fetch_or(quiet, Ordering::Relaxed);
     }
@@ -118,13 +121,13 @@ impl Messages {
         self.quiet.load(Ordering::Relaxed)
     }
 
-    /// How many warnings there were, shown or not.
+    /// Returns the number of warnings so far, including suppressed ones.
     pub(crate) fn warnings(&self) -> usize {
         self.warnings.load(Ordering::Relaxed)
     }
 }
 
-/// Most bytes that [`Messages::record`] keeps.
+/// Size in bytes at which [`Messages::record`] stops capturing.
 const LONGEST_RECORD: usize = 64 * 1024;
 
 fn line(severity: Severity, text: &str) -> String {
@@ -137,20 +140,22 @@ fn line(severity: Severity, text: &str) -> String {
     format!("{label:<10} ({}) : {text}\n", std::process::id())
 }
 
-/// Whether stderr is systemd's journal, which then says so in the environment (systemd.exec(5)).
+/// Whether stderr is connected to the systemd journal, according to `JOURNAL_STREAM`
+/// (systemd.exec(5)).
 static TO_JOURNAL: LazyLock<bool> = LazyLock::new(|| {
     let Ok(stderr) = fstat(std::io::stderr()) else { return false };
     std::env::var("JOURNAL_STREAM")
         .is_ok_and(|journal| journal == format!("{}:{}", stderr.st_dev, stderr.st_ino))
 });
 
-/// Writes a message, to the journal with its level: `journalctl -p warning` finds it among the lines of requests, and the journal
-/// does not drop it where it drops those.
+/// Writes a message to stderr, with a priority prefix if that is the journal. This lets
+/// `journalctl -p warning` find it among request logs, and stops the journal from dropping it along
+/// with them.
 fn write_as(severity: Severity, message: &str) {
     if !*TO_JOURNAL {
         return write(message);
     }
-    // As in sd-daemon(3).
+    // Priority prefixes from sd-daemon(3).
     let level = match severity {
         Severity::Alert => "<3>",
         Severity::Warning => "<4>",
@@ -160,9 +165,9 @@ fn write_as(severity: Severity, message: &str) {
     write(&message.lines().map(|line| format!("{level}{line}\n")).collect::<String>());
 }
 
-/// Writes with a single call, so that lines of several processes do not mix.
+/// Writes with a single system call, so that the output of several processes does not interleave.
 fn write(text: &str) {
-    let _ = std::io::stderr().lock().write_all(text.as_bytes()); // nobody to tell if stderr is closed
+    let _ = std::io::stderr().lock().write_all(text.as_bytes()); // a write error cannot be reported anywhere
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `--modernise`: configuration files in today's keywords.
+//! `--modernise`: rewrites configuration files to use current keywords.
 
 use crate::cli::Options;
 use crate::load::{self, Failure, Surroundings};
@@ -6,8 +6,8 @@ use crate::message::Messages;
 use haproxy_cfg_parser::{Severity, modernise};
 use std::io::Write;
 
-/// Writes the files to stdout, and what is said about the old ones to stderr. The exit code: 1 if a line is wrong or has no exact
-/// translation.
+/// Writes the rewritten files to stdout and diagnostics to stderr. Returns exit code 1 if a line is
+/// invalid or has no exact translation.
 pub(crate) fn print(options: &Options, messages: &Messages) -> u8 {
     let world = Surroundings::new(options);
     let sources = match load::sources(options, &world) {

@@ -1,8 +1,8 @@
-//! `-dL`: the object files that this process has loaded.
+//! `-dL`: lists the object files that this process has loaded.
 
 use std::collections::BTreeSet;
 
-/// The program and its libraries, one per line.
+/// Returns the paths of the executable and its shared libraries, one per line.
 pub(crate) fn list() -> String {
     let maps = std::fs::read_to_string("/proc/self/maps").unwrap_or_default();
     let files: BTreeSet<&str> = maps

@@ -1,4 +1,5 @@
-//! What a user who comes from HAProxy has to know of a file: the last block of `lb -c`, by subject, as text or as JSON.
+//! The compatibility report at the end of `lb -c`: where lb differs from HAProxy for a
+//! configuration, grouped by subject, as text or JSON.
 
 use haproxy_cfg_parser::World;
 use haproxy_cfg_parser::model::{Config, Place};
@@ -8,26 +9,27 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// In which form the report is wanted, on a good file as well.
+/// Output format of an explicitly requested report, which is printed even for a valid
+/// configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Form {
-    /// `--report`.
+    /// Human-readable text (`--report`).
     Text,
-    /// `--json`.
+    /// JSON on stdout (`--json`).
     Json,
 }
 
-/// Each kind with its title and its name in JSON.
+/// Each kind of compatibility gap, with its heading and its JSON key.
 const KINDS: [(Kind, &str, &str); 3] = [
     (Kind::Unbuilt, "Not built in lb, so that the file is refused", "not_built"),
     (Kind::Differs, "Other than in HAProxy 3.2", "differs"),
     (Kind::Ignored, "Ignored without harm", "ignored"),
 ];
 
-/// Most lines that the text names for each reason; JSON names all.
+/// Maximum number of lines listed per reason in the text report. JSON lists all.
 const NAMED: usize = 8;
 
-/// What belongs to one reason.
+/// Keywords and source lines that share one reason.
 #[derive(Default)]
 struct Item<'a> {
     words: BTreeSet<&'a str>,
@@ -44,16 +46,16 @@ impl<'a> Item<'a> {
     }
 }
 
-/// Subjects with their reasons, in the order of the alphabet.
+/// Report items by subject and then by reason, in alphabetical order.
 type Subjects<'a> = BTreeMap<&'a str, BTreeMap<&'a str, Item<'a>>>;
 
-/// What lb does not do as HAProxy does with a configuration, which may be wrong otherwise.
+/// Differences between lb's and HAProxy's handling of a configuration, which need not be valid.
 pub(crate) struct Report {
     gaps: Vec<Gap>,
 }
 
 impl Report {
-    /// Looks through a configuration; files are read as `world` shows them.
+    /// Collects the compatibility gaps of `config`, reading referenced files through `world`.
     pub(crate) fn new(config: &Arc<Config>, world: &dyn World) -> Self {
         Self { gaps: gaps(config, world) }
     }
@@ -66,7 +68,7 @@ impl Report {
         subjects
     }
 
-    /// The block for people; empty if there is nothing to tell.
+    /// Formats the report as text, which is empty if there are no gaps.
     pub(crate) fn text(&self) -> String {
         let mut text = String::new();
         for (kind, title, _) in KINDS {
@@ -93,7 +95,7 @@ impl Report {
         }
     }
 
-    /// A JSON object for programs; `code` is the exit code of the check.
+    /// Formats the report as a JSON object. `code` is the exit code of the check.
     pub(crate) fn json(&self, code: u8) -> String {
         let mut text = format!("{{\"lb\":{},\"exit_code\":{code}", json_text(env!("CARGO_PKG_VERSION")));
         for (kind, _, name) in KINDS {
@@ -110,7 +112,7 @@ impl Report {
     }
 }
 
-/// How many lines there are; one that has several things counts once.
+/// Counts distinct source lines, so a line with several gaps counts once.
 fn lines<'a>(items: impl Iterator<Item = &'a Item<'a>>) -> usize {
     items.flat_map(|item| &item.places).collect::<BTreeSet<_>>().len()
 }
@@ -119,7 +121,7 @@ fn counted(lines: usize) -> String {
     format!("{lines} {}", if lines == 1 { "line" } else { "lines" })
 }
 
-/// `a.cfg:3, 7, b.cfg:2 and 5 more`.
+/// Formats an item's locations, such as `a.cfg:3, 7, b.cfg:2 and 5 more`.
 fn places(item: &Item<'_>) -> String {
     let mut text = String::new();
     let mut last = "";

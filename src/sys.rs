@@ -1,4 +1,4 @@
-//! The only room of this package that may hold `unsafe`.
+//! System call wrappers. This is the only module of the package that may contain `unsafe`.
 #![allow(unsafe_code)]
 
 pub(crate) mod memory;
@@ -10,26 +10,28 @@ use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::ffi::OsStrExt;
 
-/// Splits the process in two. Only while it has one thread: after `fork` the child has just the calling one,
-/// and what the others had locked stays locked.
+/// Forks the process, which must be single-threaded: the child inherits only the calling thread, so
+/// locks held by other threads would never be released.
 ///
 /// # Errors
-/// The system's, or an own one if there is more than one thread.
+/// Fails if `fork` fails or the process has more than one thread.
 pub(crate) fn fork() -> io::Result<ForkResult> {
     require_one_thread("fork")?;
-    // SAFETY: there is only this thread, so the child finds every lock and the allocator in a whole state.
+    // SAFETY: the process is single-threaded, so all locks and the allocator are in a consistent
+    // state in the child.
     Ok(unsafe { nix::unistd::fork() }?)
 }
 
-/// Makes the environment say exactly `wanted`. Only while the process has one thread.
+/// Replaces the whole environment with `wanted`.
 ///
 /// # Errors
-/// An own one if there is more than one thread.
+/// Fails if the process has more than one thread.
 pub(crate) fn replace_environment(wanted: &[(String, String)]) -> io::Result<()> {
     require_one_thread("change the environment")?;
     for (name, _) in std::env::vars_os() {
         if !wanted.iter().any(|(known, _)| OsStr::new(known) == name) {
-            // SAFETY: there is only this thread, so nobody reads the environment meanwhile.
+            // SAFETY: the process is single-threaded, so nothing reads the environment
+            // concurrently.
             unsafe { std::env::remove_var(&name) };
         }
     }
@@ -39,10 +41,10 @@ pub(crate) fn replace_environment(wanted: &[(String, String)]) -> io::Result<()>
     Ok(())
 }
 
-/// Sets variables of the environment. Only while the process has one thread.
+/// Sets environment variables.
 ///
 /// # Errors
-/// An own one if there is more than one thread.
+/// Fails if the process has more than one thread.
 pub(crate) fn add_environment(added: &[(&str, String)]) -> io::Result<()> {
     require_one_thread("change the environment")?;
     for (name, value) in added {
@@ -51,17 +53,19 @@ pub(crate) fn add_environment(added: &[(&str, String)]) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives back what memory holds nothing but zeros: huge pages bring much of it along. Only while the process has one thread.
+/// Returns resident pages that contain only zeros to the kernel. Huge pages make many such pages
+/// resident.
 ///
 /// # Errors
-/// The system's, or an own one if there is more than one thread.
+/// Fails on an OS error or if the process has more than one thread.
 pub(crate) fn give_back_zeros() -> io::Result<()> {
     require_one_thread("give memory back")?;
     let page = nix::unistd::sysconf(nix::unistd::SysconfVar::PAGE_SIZE)?.unwrap_or(4096);
     let page = usize::try_from(page).map_err(io::Error::other)?;
     for line in std::fs::read_to_string("/proc/self/maps")?.lines() {
         let words = line.split_whitespace();
-        // Memory of a file, or of the system's, has a name.
+        // Select anonymous mappings only: file-backed and kernel mappings have a name in a sixth
+        // column.
         let is_private = words.clone().nth(1) == Some("rw-p") && words.count() == 5;
         let ends = line.split([' ', '-']).map(|end| usize::from_str_radix(end, 16));
         let [Some(Ok(from)), Some(Ok(to))] = [ends.clone().next(), ends.clone().nth(1)] else { continue };
@@ -72,101 +76,114 @@ pub(crate) fn give_back_zeros() -> io::Result<()> {
     Ok(())
 }
 
-/// Pages of which is asked at a time whether they are there.
+/// Number of pages queried per `mincore` call.
 const LOOKED_AT: usize = 512;
 
-/// The same for some pages from an address on. Called with one thread only, for private memory that is mapped up to `to`.
+/// Releases the all-zero pages among up to `LOOKED_AT` pages starting at `from`. The process must
+/// be single-threaded, and `from..to` must be mapped private memory.
 fn give_back_zeros_of(from: usize, to: usize, page: usize) {
     let mut present = [0_u8; LOOKED_AT];
     let length = (to - from).min(page * LOOKED_AT);
     let start = std::ptr::with_exposed_provenance_mut::<libc::c_void>(from);
-    // SAFETY: the kernel writes a byte for each page of a length that has no more pages than there are bytes.
+    // SAFETY: the kernel writes one byte per page, and `length` spans at most `present.len()`
+    // pages.
     if unsafe { libc::mincore(start, length, present.as_mut_ptr()) } != 0 {
         return;
     }
     for at in (0..length / page).filter(|at| present[*at] & 1 == 1) {
         let words = std::ptr::with_exposed_provenance_mut::<u64>(from + at * page);
-        // SAFETY: the callers have seen that the page is mapped and may be read, and nobody writes to it meanwhile.
+        // SAFETY: the callers have checked that the page is mapped and readable, and no other
+        // thread can write to it.
         let is_zero =
             (0..page / size_of::<u64>()).all(|word| unsafe { words.add(word).read_volatile() } == 0);
         if is_zero {
-            // SAFETY: private memory without a file that is given back reads as zeros from then on, as it did before.
+            // SAFETY: anonymous private memory reads as zeros after `MADV_DONTNEED`, so the page's
+            // contents do not change.
             unsafe { libc::madvise(words.cast(), page, libc::MADV_DONTNEED) };
         }
     }
 }
 
-/// Called with one thread only.
+/// Sets an environment variable, ignoring invalid names and values. The process must be
+/// single-threaded.
 fn set_variable(name: &str, value: &OsStr) {
     let valid = !name.is_empty() && !name.contains(['=', '\0']) && !value.as_encoded_bytes().contains(&0);
     if valid {
-        // SAFETY: the callers have checked that there is only this thread, so nobody reads the environment
-        // meanwhile; the name and the value are ones that `set_var` accepts.
+        // SAFETY: the callers have checked that the process is single-threaded, so nothing reads
+        // the environment concurrently. The name and value were validated above.
         unsafe { std::env::set_var(name, value) };
     }
 }
 
-/// A descriptor that a message has just brought.
+/// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
 pub(crate) fn own(fd: RawFd) -> OwnedFd {
-    // SAFETY: the kernel made this descriptor for the message's receiver, which is the caller; nobody else has it.
+    // SAFETY: the kernel created this descriptor for the caller's `recvmsg`, so it has no other
+    // owner.
     unsafe { OwnedFd::from_raw_fd(fd) }
 }
 
-/// A packet of a socket: its bytes, the descriptors that came with it, and whether some were lost since this process may not have as many.
+/// Receives one message of up to `longest` bytes with up to `most` file descriptors. The result
+/// also reports whether descriptors were dropped, for example at the descriptor limit.
 ///
 /// # Errors
-/// The system's.
+/// Returns the error from `recvmsg`.
 pub(crate) fn receive(socket: BorrowedFd<'_>, longest: usize, most: usize) -> io::Result<Received> {
     let room = u32::try_from(most * size_of::<RawFd>()).map_err(io::Error::other)?;
-    // SAFETY: computes a number from a number.
+    // SAFETY: `CMSG_SPACE` is pure arithmetic.
     let space = unsafe { libc::CMSG_SPACE(room) } as usize;
     let mut bytes = vec![0_u8; longest];
-    // Of words, for the headers' alignment.
+    // Use `u64` elements, so that the buffer is aligned for `cmsghdr`.
     let mut control = vec![0_u64; space.div_ceil(size_of::<u64>())];
     let mut part = libc::iovec { iov_base: bytes.as_mut_ptr().cast(), iov_len: bytes.len() };
-    // SAFETY: all bytes zero is a valid value of this C struct.
+    // SAFETY: all zeros is a valid `msghdr`.
     let mut message: libc::msghdr = unsafe { std::mem::zeroed() };
     message.msg_iov = &mut part;
     message.msg_iovlen = 1;
     message.msg_control = control.as_mut_ptr().cast();
     message.msg_controllen = space;
-    // SAFETY: `message` names one part and one control buffer, which outlive the call and have the lengths that it says.
+    // SAFETY: `message` points to one `iovec` and one control buffer, which outlive the call and
+    // have the stated lengths.
     let length = unsafe { libc::recvmsg(socket.as_raw_fd(), &mut message, libc::MSG_CMSG_CLOEXEC) };
     bytes.truncate(usize::try_from(length).map_err(|_| io::Error::last_os_error())?);
     let mut fds = Vec::new();
-    // SAFETY: the kernel has filled the control buffer, whose length `message` says; these give headers within it, or null.
+    // SAFETY: the kernel has filled the control buffer and set its length in `message`. The result
+    // is null or points into that buffer.
     let mut header = unsafe { libc::CMSG_FIRSTHDR(&message) };
     while !header.is_null() {
-        // SAFETY: not null, so a whole header within the control buffer.
+        // SAFETY: `header` is not null, so it points to a complete header inside the control
+        // buffer.
         let found = unsafe { &*header };
         if (found.cmsg_level, found.cmsg_type) == (libc::SOL_SOCKET, libc::SCM_RIGHTS) {
-            // SAFETY: data of this kind are descriptors, as many as the header's length says beyond itself.
+            // SAFETY: the payload of an `SCM_RIGHTS` message is an array of descriptors that fills
+            // `cmsg_len` after the header.
             let data = unsafe { libc::CMSG_DATA(header) }.cast::<RawFd>();
-            // SAFETY: computes a number from a number.
+            // SAFETY: `CMSG_LEN` is pure arithmetic.
             let before = unsafe { libc::CMSG_LEN(0) } as usize;
             for at in 0..(found.cmsg_len - before) / size_of::<RawFd>() {
-                // SAFETY: `at` is below their count; they may stand unaligned.
+                // SAFETY: `at` is less than the number of descriptors, and the read tolerates
+                // misalignment.
                 fds.push(own(unsafe { data.add(at).read_unaligned() }));
             }
         }
-        // SAFETY: as for the first.
+        // SAFETY: `header` lies inside the control buffer of `message`. The result is null or
+        // points into that buffer.
         header = unsafe { libc::CMSG_NXTHDR(&message, header) };
     }
     Ok(Received { bytes, fds, cut: message.msg_flags & libc::MSG_CTRUNC != 0 })
 }
 
-/// What [`receive`] gives.
+/// A message returned by [`receive`].
 pub(crate) struct Received {
     pub(crate) bytes: Vec<u8>,
     pub(crate) fds: Vec<OwnedFd>,
     pub(crate) cut: bool,
 }
 
-/// Has the calling thread step back behind others (nice(2)), and give way to one that wakes after a tenth of a millisecond; it
-/// cannot come back.
+/// Irreversibly lowers the calling thread's priority (nice(2)) and shortens its time slice to 0.1
+/// ms, so that it yields quickly to waking threads.
 pub(crate) fn step_back(by: i32) {
-    // Linux 6.12 and later takes the run time for the slice of a thread that is none of real time, earlier ones pass over it. By
-    // itself a slice is some milliseconds, whatever the priority.
+    // Linux 6.12 and later uses `sched_runtime` as the time slice of a non-real-time thread;
+    // earlier kernels ignore it. The default slice is several milliseconds at any priority.
     let attributes = libc::sched_attr {
         size: size_of::<libc::sched_attr>() as u32,
         sched_policy: libc::SCHED_OTHER as u32,
@@ -177,14 +194,17 @@ pub(crate) fn step_back(by: i32) {
         sched_deadline: 0,
         sched_period: 0,
     };
-    // SAFETY: takes and gives numbers only. What it says is dropped: without it the thread runs as before.
+    // SAFETY: `setpriority` takes only integers. Failure is ignored, because the thread then keeps
+    // its priority.
     unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, by) };
-    // SAFETY: the kernel reads the attributes, of the size that they say, while the call lasts. What it says is dropped as well.
+    // SAFETY: the kernel only reads `attributes`, whose `size` field is correct, during the call.
+    // Failure is harmless and ignored.
     unsafe { libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0) };
 }
 
 fn require_one_thread(what: &str) -> io::Result<()> {
-    // without /proc there is no count: then the callers' place, before the engine makes threads, has to do
+    // Without `/proc`, assume one thread and rely on the callers running before the engine spawns
+    // any.
     let threads = std::fs::read_dir("/proc/self/task").map_or(1, Iterator::count);
     if threads > 1 {
         return Err(io::Error::other(format!("cannot {what} while several threads run")));
@@ -192,24 +212,24 @@ fn require_one_thread(what: &str) -> io::Result<()> {
     Ok(())
 }
 
-/// A duplicate of a descriptor that this process was started with.
+/// Duplicates a file descriptor that this process inherited at startup.
 ///
 /// # Errors
-/// The system's, if the number is not an open descriptor.
+/// Fails if `number` is not an open descriptor.
 pub(crate) fn inherited(number: RawFd) -> io::Result<OwnedFd> {
     if number < 0 {
         return Err(io::Error::from_raw_os_error(libc::EBADF));
     }
-    // SAFETY: the borrow lives for the call only, in which nothing of this process closes descriptors; for a number that
-    // is not open, the system refuses to duplicate it.
+    // SAFETY: the borrow lasts only for this call, during which the process closes no descriptors.
+    // If `number` is not open, duplicating it fails.
     let borrowed = unsafe { BorrowedFd::borrow_raw(number) };
     borrowed.try_clone_to_owned()
 }
 
-/// The system's name of a signal, e.g. `Killed`.
+/// Returns the system's description of a signal, such as `Killed`.
 pub(crate) fn signal_name(signal: i32) -> String {
-    // SAFETY: strsignal takes any number; what it returns is a C string that lives until the next call by this
-    // thread, and it is copied at once.
+    // SAFETY: `strsignal` accepts any number. Its result stays valid until this thread's next call
+    // and is copied immediately.
     let name = unsafe {
         let name = libc::strsignal(signal);
         if name.is_null() { None } else { Some(CStr::from_ptr(name).to_string_lossy().into_owned()) }

@@ -1,4 +1,5 @@
-//! lb's own events for people and programs that collect them: not the traffic log, and never a line per request.
+//! Output of lb's internal `tracing` events. This is separate from the traffic log and never has a
+//! line per request.
 
 use lb_core::stats::json_text;
 use std::fmt;
@@ -12,12 +13,12 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 
-/// How events are written to standard error (`--trace`).
+/// Settings for writing internal events to stderr (`--trace`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Trace {
-    /// Events of this level and above.
+    /// Minimum level of the events to write.
     pub(crate) level: Level,
-    /// A JSON object in each line.
+    /// Whether to write one JSON object per line instead of text.
     pub(crate) json: bool,
 }
 
@@ -25,7 +26,7 @@ impl Trace {
     /// All events, as text (`-d`, `-V`, `-dt`).
     pub(crate) const ALL: Self = Self { level: Level::DEBUG, json: false };
 
-    /// Reads `LEVEL[,json]`.
+    /// Parses `LEVEL[,json]`.
     pub(crate) fn parse(word: &str) -> Option<Self> {
         let (level, json) = match word.split_once(',') {
             Some((level, "json")) => (level, true),
@@ -42,13 +43,14 @@ impl Trace {
         Some(Self { level, json })
     }
 
-    /// Begins to write.
+    /// Installs the global `tracing` subscriber.
     pub(crate) fn start(self) {
         let plain = tracing_subscriber::fmt().with_writer(std::io::stderr).with_max_level(self.level);
-        // Raft complains of each heartbeat that is not sent because it is another node's turn.
+        // Silence openraft's warning for each heartbeat that the heartbeat schedule skips on
+        // purpose.
         let told =
             Targets::new().with_default(self.level).with_target("openraft::core::heartbeat", Level::ERROR);
-        // Set already: then it is the same one.
+        // Initialisation only fails if the same subscriber is already installed.
         let _ = if self.json {
             plain.event_format(Json).finish().with(told).try_init()
         } else {
@@ -57,7 +59,8 @@ impl Trace {
     }
 }
 
-/// An object in each line: `time` (seconds since 1970), `level`, `target`, `message`, and the event's own fields.
+/// Formats each event as a JSON line with `time` (seconds since the Unix epoch), `level`, `target`,
+/// `message` and the event's fields.
 struct Json;
 
 impl<S, N> FormatEvent<S, N> for Json
@@ -83,7 +86,7 @@ where
     }
 }
 
-/// Writes fields as they come.
+/// Visitor that writes an event's fields as JSON members.
 struct Fields<'a, 'b> {
     writer: &'a mut Writer<'b>,
     result: fmt::Result,

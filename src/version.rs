@@ -1,21 +1,22 @@
-//! Which HAProxy this program answers for, and what this build can do (`-v`, `-vv`, `-cc`).
+//! The HAProxy version that lb is compatible with, and this build's features (`-v`, `-vv`, `-cc`).
 
 use crate::cli::VersionForm;
 use std::fmt::Write;
 
-/// The version of HAProxy whose behaviour lb follows; `version_atleast()` compares with it.
+/// HAProxy version whose behaviour lb follows; `version_atleast()` compares against it.
 pub(crate) const COMPATIBLE: &str = "3.5.0";
 
-/// The branch of [`COMPATIBLE`].
+/// HAProxy release branch of [`COMPATIBLE`].
 pub(crate) const BRANCH: &str = "3.5";
 
-/// The whole version: programs read the part before the first dash, people the rest.
+/// Full version string. Tools parse the HAProxy version before the first dash; lb's own version
+/// follows.
 pub(crate) const VERSION: &str = concat!("3.5.0-lb-", env!("CARGO_PKG_VERSION"));
 
-/// When this version was released.
+/// Release date of this version.
 pub(crate) const DATE: &str = "2026/12/25";
 
-/// A build feature of HAProxy (`feature()`, manual 2.4), and whether lb does what it stands for.
+/// A HAProxy build feature (`feature()`, HAProxy manual section 2.4) and whether lb provides it.
 struct Feature {
     name: &'static str,
     on: bool,
@@ -29,7 +30,7 @@ const fn no(name: &'static str) -> Feature {
     Feature { name, on: false }
 }
 
-/// In the order in which `-vv` lists them. A feature is on only if everything it promises works.
+/// Build features in the order of `-vv`. A feature is enabled only if lb supports it completely.
 const FEATURES: &[Feature] = &[
     no("51DEGREES"),
     yes("ACCEPT4"),
@@ -72,12 +73,12 @@ const FEATURES: &[Feature] = &[
     yes("ZLIB"),
 ];
 
-/// The names that `feature()` answers true for.
+/// Returns the names for which `feature()` is true.
 pub(crate) fn features() -> impl Iterator<Item = &'static str> {
     FEATURES.iter().filter(|feature| feature.on).map(|feature| feature.name)
 }
 
-/// What `-v`, `-vv`, `-vq`, `-vqs` or `-vqb` print.
+/// Returns the output of `-v`, `-vv`, `-vq`, `-vqs` or `-vqb`.
 pub(crate) fn text(form: VersionForm) -> String {
     match form {
         VersionForm::Quiet => format!("{VERSION}\n"),

@@ -1,7 +1,7 @@
-//! The command line: HAProxy's flags (management guide 3), read into [`Options`].
+//! Parses HAProxy's command-line flags (management guide, section 3) into [`Options`].
 //!
-//! HAProxy's flags are whole words that may be followed by more letters (`-vfoo` is `-v`, `-dM0x50` is
-//! `-dM`), and a few take the words after them. [`table`] has one row for each.
+//! HAProxy matches flags by prefix (`-vfoo` is `-v`, `-dM0x50` is `-dM`), and some flags consume
+//! the following arguments. [`table`] has one entry per flag.
 
 mod table;
 #[cfg(test)]
@@ -14,64 +14,64 @@ use std::path::PathBuf;
 
 pub(crate) use table::{Act, FLAGS, Flag, usage};
 
-/// What the command line asks for.
+/// Parsed command-line options.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Options {
-    /// What to do.
     pub(crate) action: Action,
-    /// Configuration files and folders, in order.
+    /// Configuration files and directories, in command-line order.
     pub(crate) files: Vec<PathBuf>,
-    /// `-d`: stay in the foreground and tell more.
+    /// `-d`: stay in the foreground and print debug output.
     pub(crate) debug: bool,
     /// `-db`: stay in the foreground.
     pub(crate) foreground: bool,
-    /// `-D`: go to the background.
+    /// `-D`: run as a daemon.
     pub(crate) daemon: bool,
-    /// `-W`: a monitor and a worker.
+    /// `-W`: master-worker mode, with a monitor process and a worker process.
     pub(crate) worker: bool,
-    /// `-Ws`: as `-W`, and tell systemd.
+    /// `-Ws`: like `-W`, with systemd notifications.
     pub(crate) notify: bool,
-    /// `-q`: say nothing.
+    /// `-q`: suppress all messages.
     pub(crate) quiet: bool,
-    /// `-V`: say more; undoes `-q`.
+    /// `-V`: verbose output; overrides `-q`.
     pub(crate) verbose: bool,
-    /// `--trace`: lb's own events to standard error.
+    /// `--trace`: write lb's internal events to stderr.
     pub(crate) trace: Option<Trace>,
-    /// `--report`, `--json`: the report of the check, on a good file as well.
+    /// `--report`, `--json`: print the compatibility report even for a valid configuration.
     pub(crate) report: Option<Form>,
-    /// `-dW`: a warning is an error.
+    /// `-dW`: treat warnings as errors.
     pub(crate) zero_warning: bool,
     /// `-dD`: show diagnostics of the lowest severity too.
     pub(crate) diagnostic: bool,
     /// `-dL`: list the loaded object files.
     pub(crate) list_objects: bool,
-    /// `-dK`: the classes of keywords to list.
+    /// `-dK`: comma-separated keyword classes to list.
     pub(crate) keywords: Option<String>,
-    /// Start-up options that a flag switched off, by the names that `enabled()` knows (manual 2.4).
+    /// Runtime options disabled by flags, under the names used by `enabled()` (HAProxy manual,
+    /// section 2.4).
     pub(crate) disabled: Vec<&'static str>,
-    /// `-dr`: servers whose names have no address wait for one.
+    /// `-dr`: start even if server names do not resolve; those servers wait for an address.
     pub(crate) unresolved: bool,
-    /// `-n`: the process's `maxconn`, before the file's.
+    /// `-n`: global `maxconn`, overriding the configuration.
     pub(crate) maxconn: Option<u64>,
-    /// `-N`: `maxconn` of each frontend that sets none.
+    /// `-N`: default `maxconn` for frontends that set none.
     pub(crate) proxy_maxconn: Option<u64>,
-    /// `-m`: most memory, in MiB.
+    /// `-m`: memory limit, in MiB.
     pub(crate) memory_mib: Option<u64>,
-    /// `-L`: this node's name among its peers.
+    /// `-L`: local peer name of this node.
     pub(crate) local_peer: Option<String>,
-    /// `-C`: where to change to before the files are read.
+    /// `-C`: directory to change to before reading the configuration.
     pub(crate) directory: Option<PathBuf>,
-    /// `-p`: where to write the process id.
+    /// `-p`: path of the PID file.
     pub(crate) pidfile: Option<PathBuf>,
-    /// `-S`: the master socket.
+    /// `-S`: bind address of the master CLI.
     pub(crate) master_socket: Option<String>,
-    /// `-x`: the stats socket of a process whose listening sockets this one takes.
+    /// `-x`: stats socket of the old process from which to take over the listening sockets.
     pub(crate) donor: Option<PathBuf>,
-    /// `-sf` and `-st`: old processes to end once this one is ready.
+    /// `-sf` and `-st`: old processes to stop once this one is ready.
     pub(crate) predecessors: Option<Predecessors>,
 }
 
-/// What to do.
+/// Action selected on the command line.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) enum Action {
     /// Run the proxy.
@@ -81,60 +81,59 @@ pub(crate) enum Action {
     Check,
     /// `-cc`: evaluate a condition.
     Condition(String),
-    /// `--modernise`: print the files in today's keywords.
+    /// `--modernise`: print the configuration with current keywords.
     Modernise,
-    /// `--print`: a page of the manual, or a shell's completions.
+    /// `--print`: print a man page or a shell completion script.
     Print(Page),
     /// `-v` and its variants.
     Version(VersionForm),
-    /// `-dMhelp`.
+    /// `-dMhelp`: explain that memory debugging options have no effect.
     MemoryHelp,
 }
 
-/// What `-v...` prints.
+/// Output format selected by `-v` and its variants.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum VersionForm {
-    /// `-v`: the version and a few facts.
+    /// `-v`: version, status and operating system.
     Plain,
-    /// `-vv`: everything about the build.
+    /// `-vv`: version and full build information.
     Build,
-    /// `-vq`: the version alone.
+    /// `-vq`: only the version string.
     Quiet,
-    /// `-vqs`: the version without what follows its numbers.
+    /// `-vqs`: only the numeric part of the version.
     Short,
-    /// `-vqb`: the branch.
+    /// `-vqb`: only the release branch.
     Branch,
 }
 
-/// Processes that this one replaces.
+/// Old processes that this one replaces.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Predecessors {
-    /// Let them finish (`-sf`), or end them at once (`-st`).
+    /// Whether to stop them gracefully (`-sf`) rather than immediately (`-st`).
     pub(crate) finish: bool,
-    /// Their ids.
     pub(crate) pids: Vec<i32>,
 }
 
-/// Why a command line is refused.
+/// Reason why a command line was rejected.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Refusal {
-    /// Not understood: show the usage.
+    /// Unrecognised or incomplete arguments; the caller prints the usage.
     Usage,
-    /// Understood, and wrong.
+    /// An invalid value or an unsupported flag, with the error message.
     Wrong(String),
 }
 
 impl Options {
-    /// `-d` or `-V` beats `-q`.
+    /// Returns whether `-q` is in effect; `-d` and `-V` override it.
     pub(crate) fn is_quiet(&self) -> bool {
         self.quiet && !self.verbose && !self.debug
     }
 }
 
-/// Reads the words after the program's name.
+/// Parses the arguments that follow the program name.
 ///
 /// # Errors
-/// A [`Refusal`]; the program's exit code is then 1.
+/// A [`Refusal`]; the exit code is then 1.
 pub(crate) fn parse(words: impl IntoIterator<Item = String>) -> Result<Options, Refusal> {
     let mut options = Options::default();
     let mut words = words.into_iter().peekable();

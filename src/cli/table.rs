@@ -1,4 +1,4 @@
-//! The flags, a row each.
+//! Table of the command-line flags.
 
 use super::{Action, Options, Refusal, VersionForm};
 use crate::manual::{self, Page};
@@ -6,32 +6,32 @@ use crate::report::Form;
 use crate::trace::Trace;
 use std::path::PathBuf;
 
-/// A flag.
+/// Specification of one command-line flag.
 pub(crate) struct Flag {
-    /// The word after the dash.
+    /// Flag name without the leading dash.
     pub(crate) name: &'static str,
-    /// More letters may follow the name.
+    /// Whether the name is matched as a prefix, so that more characters may follow.
     open: bool,
-    /// What it does.
+    /// How the flag and its arguments are applied.
     pub(crate) act: Act,
-    /// What follows it, as the usage shows it.
+    /// Argument placeholder shown in the usage text.
     pub(crate) argument: &'static str,
-    /// A line for the usage and the manual; none: the row only widens another.
+    /// Help line for the usage text and the man page; `None` hides the flag from both.
     pub(crate) doc: Option<&'static str>,
 }
 
-/// What a flag does.
+/// How a flag consumes arguments and changes the options.
 pub(crate) enum Act {
-    /// Sets something; gets the letters after the flag's name.
+    /// Takes no argument. The function receives the characters after the flag's name.
     Switch(fn(&mut Options, &str)),
-    /// Takes the next word, whatever it looks like.
+    /// Consumes the next argument, even if it starts with a dash.
     Value(fn(&mut Options, String) -> Result<(), Refusal>),
-    /// Takes the following words up to the next dash, as process ids.
+    /// Consumes the following arguments as PIDs, up to the next flag.
     Pids {
-        /// `-sf`, not `-st`.
+        /// `true` for `-sf` (graceful stop), `false` for `-st`.
         finish: bool,
     },
-    /// HAProxy has it, lb not yet.
+    /// A HAProxy flag that lb does not implement yet.
     Unsupported,
 }
 
@@ -48,10 +48,10 @@ const fn value(
     Flag { name, open: true, act: Act::Value(set), argument, doc: Some(doc) }
 }
 
-/// For what concerns only the insides of HAProxy: accepted, nothing to do.
+/// Accepts and ignores a flag that only affects HAProxy's internals.
 fn harmless(_: &mut Options, _: &str) {}
 
-/// All flags. The first row that matches counts, so longer names stand before their beginnings.
+/// All flags. The first match wins, so a name must precede any name that is its prefix.
 pub(crate) const FLAGS: &[Flag] = &[
     value("f", "<file|dir>", "read this file, or the *.cfg files of this folder; may be repeated", |o, v| {
         o.files.push(PathBuf::from(v));
@@ -177,7 +177,7 @@ pub(crate) const FLAGS: &[Flag] = &[
         doc: Some("when ready, end these processes"),
     },
     value("x", "<socket>", "take the listening sockets of the process with this stats socket", |o, v| {
-        // As in HAProxy: what stands for none in scripts.
+        // As in HAProxy, scripts pass `/dev/null` to mean no socket.
         o.donor = (v != "/dev/null").then(|| PathBuf::from(v));
         Ok(())
     }),
@@ -212,7 +212,7 @@ pub(crate) const FLAGS: &[Flag] = &[
     Flag { name: "4", open: true, act: Act::Unsupported, argument: "", doc: None },
 ];
 
-/// The row of a flag, and the letters after its name.
+/// Returns the table entry that matches `flag`, and the characters after its name.
 pub(super) fn find(flag: &str) -> Option<(&'static Flag, &str)> {
     FLAGS.iter().find_map(|row| {
         let rest = flag.strip_prefix(row.name)?;
@@ -220,7 +220,7 @@ pub(super) fn find(flag: &str) -> Option<(&'static Flag, &str)> {
     })
 }
 
-/// The process ids in one word, separated by blanks (`-sf "$(pidof haproxy)"`).
+/// Parses an argument that contains whitespace-separated PIDs, as in `-sf "$(pidof haproxy)"`.
 pub(super) fn pids(flag: &str, list: &str) -> Result<Vec<i32>, Refusal> {
     list.split_whitespace()
         .map(|word| match word.parse::<i32>() {
@@ -230,13 +230,13 @@ pub(super) fn pids(flag: &str, list: &str) -> Result<Vec<i32>, Refusal> {
         .collect()
 }
 
-/// A number as C's `atol` reads it; what is not above zero sets nothing.
+/// Parses leading digits like C's `atol`. Returns `None` unless the value is positive.
 fn number(word: &str) -> Option<u64> {
     let digits: &str = word.split(|c: char| !c.is_ascii_digit()).next().unwrap_or_default();
     digits.parse().ok().filter(|&n| n > 0)
 }
 
-/// The usage text.
+/// Formats the usage text.
 pub(crate) fn usage(program: &str) -> String {
     let mut text = format!("Usage: {program} [-f <file|dir>]... [options] [-- <file>...]\n");
     for row in FLAGS {

@@ -1,15 +1,17 @@
-//! What a reload finds changed in a `cluster` section: all of it waits for the next start, since nodes must agree on it.
+//! Detects changes to the `cluster` section on reload. They take effect only at the next start,
+//! because all nodes must agree on these settings.
 
 use haproxy_cfg_parser::model::{Cluster, VirtualAddress};
 
-/// Keywords whose lines say something else than those that the node runs with; the section's own name where it came or went.
+/// Returns the keywords whose values differ from the running settings, or `cluster` if the section
+/// was added or removed.
 pub(crate) fn changed(before: Option<&Cluster>, now: Option<&Cluster>) -> Vec<&'static str> {
     let (before, now) = match (before, now) {
         (None, None) => return Vec::new(),
         (Some(before), Some(now)) => (before, now),
         _ => return vec!["cluster"],
     };
-    // Where a line stands is no part of what it says.
+    // Compare values only, ignoring their source locations.
     let nodes = |cluster: &Cluster| -> Vec<_> {
         cluster.nodes.iter().map(|node| (node.name.clone(), node.address, node.witness)).collect()
     };

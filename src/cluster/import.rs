@@ -1,10 +1,11 @@
-//! `lb cluster import FILE`: a `keepalived.conf` as a `cluster` section, with what has no place there named behind it.
+//! `lb cluster import FILE`: converts a `keepalived.conf` to a `cluster` section, with trailing
+//! comments for the directives that have no equivalent.
 
 use std::fmt::Write as _;
 use std::net::IpAddr;
 use std::path::Path;
 
-/// A line of the file, with the block behind it.
+/// A keepalived directive and its nested block.
 #[derive(Debug, Default, PartialEq)]
 struct Entry {
     words: Vec<String>,
@@ -20,19 +21,19 @@ impl Entry {
         self.words.get(1).map_or("", String::as_str)
     }
 
-    /// The entries of that name in the block.
+    /// Returns the nested directives called `name`.
     fn all<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Self> {
         self.block.iter().filter(move |entry| entry.name() == name)
     }
 }
 
-/// Reads a file and prints the section.
+/// Reads a keepalived configuration file and returns the equivalent `cluster` section.
 pub(super) fn command(file: &str) -> Result<String, String> {
     let bytes = std::fs::read(Path::new(file)).map_err(|error| format!("{file}: {error}."))?;
     section(&String::from_utf8_lossy(&bytes)).map_err(|why| format!("{file}: {why}."))
 }
 
-/// The section that a file's instances come to.
+/// Converts the VRRP instances in `text` to a `cluster` section.
 fn section(text: &str) -> Result<String, String> {
     let file = parse(text)?;
     let instances: Vec<&Entry> = file.iter().filter(|entry| entry.name() == "vrrp_instance").collect();
@@ -51,7 +52,7 @@ fn section(text: &str) -> Result<String, String> {
         let preferred = match (known, is_master(group[0]), preempts(group[0])) {
             _ if groups.len() == 1 => None,
             (_, true, _) => Some("lb1"),
-            // Of two nodes it is the other one that is the master.
+            // With two nodes, a preempting backup implies that the peer is the master.
             (2, false, true) => Some("lb2"),
             _ => None,
         };
@@ -72,7 +73,7 @@ fn section(text: &str) -> Result<String, String> {
     Ok(out)
 }
 
-/// Instances that move together, by `vrrp_sync_group`; others are alone.
+/// Groups the instances by `vrrp_sync_group`. An instance without one forms its own group.
 fn groups<'a>(file: &[Entry], instances: &[&'a Entry]) -> Vec<Vec<&'a Entry>> {
     let sync = |instance: &Entry| {
         let groups = file.iter().filter(|entry| entry.name() == "vrrp_sync_group");
@@ -99,15 +100,16 @@ fn is_master(instance: &Entry) -> bool {
     preempts(instance) && instance.all("state").any(|entry| entry.value() == "MASTER")
 }
 
-/// The first address of those that move together, which the others go with.
+/// Tracks the first VIP of a group, which the group's other VIPs reference through `with`.
 struct Head {
-    /// There are others that do not.
+    /// Whether there are several groups that move independently.
     spread: bool,
     first: Option<String>,
     preferred: Option<&'static str>,
 }
 
-/// The nodes as far as the file names them: by `unicast_src_ip` and `unicast_peer`. Says how many there are.
+/// Writes `node` lines derived from `unicast_src_ip` and `unicast_peer`. Returns the number of
+/// nodes, excluding any witness.
 fn nodes(instance: &Entry, out: &mut String, notes: &mut Vec<String>) -> usize {
     let own = instance.all("unicast_src_ip").map(Entry::value);
     let peers = instance.all("unicast_peer").flat_map(|entry| &entry.block).map(Entry::name);
@@ -159,7 +161,7 @@ fn addresses(instance: &Entry, head: &mut Head, out: &mut String, notes: &mut Ve
     }
 }
 
-/// Interfaces and scripts without which a node is to have no address.
+/// Writes the `track-interface` and `track-script` lines that decide whether a node may hold VIPs.
 fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut Vec<String>) {
     let within = |name| instances.iter().flat_map(move |one| one.all(name)).flat_map(|list| &list.block);
     let mut written: Vec<String> = Vec::new();
@@ -192,7 +194,7 @@ fn tracked(file: &[Entry], instances: &[&Entry], out: &mut String, notes: &mut V
     }
 }
 
-/// Words of an instance that have no place in the section, as notes.
+/// Adds a note for each directive of `instance` that is not converted.
 fn left_out(instance: &Entry, notes: &mut Vec<String>) {
     for entry in &instance.block {
         let why = match entry.name() {
@@ -226,7 +228,7 @@ fn left_out(instance: &Entry, notes: &mut Vec<String>) {
     }
 }
 
-/// Notes on the blocks that stand beside the instances.
+/// Returns the note for a top-level directive that is not converted.
 fn other(entry: &Entry) -> String {
     let why = match entry.name() {
         "vrrp_track_process" => "have a 'track-script' look for the process",
@@ -237,7 +239,7 @@ fn other(entry: &Entry) -> String {
     format!("'{}': {why}", entry.words.join(" "))
 }
 
-/// The lines of a file with their blocks. Comments begin with `#` or `!`.
+/// Parses a keepalived configuration into nested directives. Comments start with `#` or `!`.
 fn parse(text: &str) -> Result<Vec<Entry>, String> {
     let mut open: Vec<Vec<Entry>> = vec![Vec::new()];
     for (number, line) in (1..).zip(text.trim_start_matches('\u{feff}').lines()) {
@@ -246,7 +248,8 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
             let Some(level) = open.last_mut() else { break };
             match word.as_str() {
                 "{" => {
-                    // The brace may stand on a line of its own.
+                    // The opening brace may be on its own line, in which case it belongs to the
+                    // previous directive.
                     if !words.is_empty() {
                         level.push(Entry { words: std::mem::take(&mut words), block: Vec::new() });
                     } else if level.is_empty() {
@@ -275,7 +278,7 @@ fn parse(text: &str) -> Result<Vec<Entry>, String> {
     }
 }
 
-/// The words of a line; quotes keep one together.
+/// Splits a line into words, treating quoted text as one word.
 fn split(line: &str) -> Vec<String> {
     let (mut words, mut word, mut quoted) = (Vec::new(), String::new(), false);
     for c in line.chars() {

@@ -1,4 +1,5 @@
-//! `lb cluster ...`: `keygen DIR NODE...` makes certificates for the nodes of a cluster.
+//! `lb cluster keygen DIR NODE...`, which issues node certificates, and dispatch of
+//! `lb cluster import`.
 
 use lb_cluster::transport::keygen::Authority;
 use std::fs::{self, DirBuilder, OpenOptions};
@@ -15,7 +16,8 @@ pub(crate) const USAGE: &str = "Usage: lb cluster keygen DIR NODE...\n\n\
     Prints a 'cluster' section that does what the file has keepalived do, and names what it leaves out.\n\n\
     lb cluster push FILE   gives all nodes a file of configuration: see lb cluster push\n";
 
-/// Does what the words after `cluster` say. The text for standard output, or what is wrong.
+/// Runs the subcommand in `words`, the arguments after `cluster`. Returns the text for stdout or an
+/// error message.
 pub(crate) fn command(words: &[String]) -> Result<String, String> {
     match words {
         [verb, directory, nodes @ ..] if verb == "keygen" && !nodes.is_empty() => {
@@ -44,7 +46,8 @@ fn write(directory: &Path, nodes: &[String]) -> Result<String, String> {
     Ok(written)
 }
 
-/// The authority of a folder, made when there is none.
+/// Loads the CA from `directory`, creating one if it has none. Also returns the paths of any files
+/// written.
 fn authority(directory: &Path) -> Result<(Authority, String), String> {
     let failed = |error: &dyn std::fmt::Display| format!("{}: {error}.", directory.display());
     let kept = [fs::read(directory.join("ca.pem")), fs::read(directory.join("ca.key"))];
@@ -74,7 +77,7 @@ fn is_name(name: &str) -> bool {
     !name.is_empty() && name != "ca" && !name.starts_with('.') && name.bytes().all(fits)
 }
 
-/// Writes a new file that its owner alone can read, and says so.
+/// Creates a new file with mode 0600 and returns its path as a line of output.
 fn put(directory: &Path, name: &str, bytes: &[u8]) -> Result<String, String> {
     let path = directory.join(name);
     let mut file = OpenOptions::new()

@@ -1,4 +1,5 @@
-//! This process as a node of a cluster: what `lb cluster` does by itself, and what the `cluster` section asks for.
+//! Cluster support in the binary: the `lb cluster` subcommands and the handling of the `cluster`
+//! section.
 
 mod changes;
 mod import;

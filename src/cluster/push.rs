@@ -1,4 +1,5 @@
-//! `lb cluster push FILE`: gives a file of configuration to a node, for all nodes.
+//! `lb cluster push FILE`: sends a configuration file to one node, which distributes it to the
+//! cluster.
 
 use crate::cli::Options;
 use crate::load::{Surroundings, reason};
@@ -18,21 +19,21 @@ pub(crate) const USAGE: &str = "Usage: lb cluster push [--socket <path|ip:port>]
     --force   also replaces files that somebody has edited by hand since the last push\n\n\
     Exit code: 0 all nodes that answer run it; 1 nothing has changed, or it was taken back; 2 that is not known.\n";
 
-/// How a push ended.
+/// Outcome of a configuration push, with the text to print.
 pub(crate) enum Ending {
-    /// All nodes that answer run the file.
+    /// All reachable nodes run the new configuration.
     Done(String),
-    /// All nodes run their files from before.
+    /// The push was rejected or rolled back; all nodes run their previous configuration.
     Refused(String),
-    /// The node that was asked has gone.
+    /// The connection to the node was lost, so the outcome is unknown.
     Unknown(String),
 }
 
-/// The command line.
+/// Arguments of `lb cluster push`.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Words {
     socket: Option<String>,
-    /// Words of the runtime command.
+    /// Options to append to the `cluster config push` runtime command.
     options: String,
     file: String,
 }
@@ -64,7 +65,7 @@ impl Words {
     }
 }
 
-/// Pushes a file by the words behind `push`.
+/// Runs `lb cluster push` with the given arguments.
 pub(crate) fn command(words: &[String]) -> Ending {
     let begun = Words::read(words).and_then(|words| {
         let text = text(&words.file)?;
@@ -80,9 +81,10 @@ pub(crate) fn command(words: &[String]) -> Ending {
         Err(why) => return Ending::Refused(why),
     };
     let mut answer = Vec::new();
-    // A node that refuses may do so before it has heard all.
+    // Read the response even if the write fails: a node may reject the push before it has received
+    // the whole file.
     let said = stream.write_all(request.as_bytes());
-    // Nobody to tell if standard error is closed.
+    // A write error on stderr cannot be reported anywhere.
     let _ = writeln!(
         io::stderr(),
         "{socket}: the nodes check the file, load it, and watch their servers for a while."
@@ -115,7 +117,8 @@ fn text(file: &str) -> Result<String, String> {
     }
 }
 
-/// The first socket of a file by which all nodes may be changed.
+/// Returns the address of the configuration's first `stats socket` with
+/// `level admin cluster-write`.
 fn socket(file: &str, text: &str) -> Result<String, String> {
     let world = Surroundings::new(&Options::default());
     let (config, _) = parse(&[Source::new(file, text)], &world);
@@ -147,7 +150,8 @@ fn connect(socket: &str) -> io::Result<Box<dyn Stream>> {
     })
 }
 
-/// The runtime command with the file as its payload, whose last line is none of the file.
+/// Builds the runtime command with the file as its payload, choosing an end marker that does not
+/// occur as a line of the file.
 fn request(options: &str, text: &str) -> String {
     let is_free = |end: &String| text.lines().all(|line| line != end);
     let end = (0..).map(|number| format!("END{number}")).find(is_free).unwrap_or_default();

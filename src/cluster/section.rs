@@ -1,4 +1,4 @@
-//! From the `cluster` section to what a node is started with.
+//! Converts the `cluster` section into the settings that a node starts with.
 
 use crate::load::reason;
 use haproxy_cfg_parser::model::{
@@ -24,34 +24,35 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A certificate that ends within so many days is warned about.
+/// Number of days before its expiry at which the node certificate triggers a warning.
 const EXPIRES_SOON: i32 = 30;
 
-/// What this process is started with as a node.
+/// This node's cluster settings, resolved from the configuration.
 pub(crate) struct Membership {
     settings: Settings,
-    /// Groups of addresses with a holder each.
+    /// VIP groups, each with its own holder.
     groups: Vec<Group>,
-    /// The addresses of each that are put on interfaces.
+    /// For each group, the VIPs that are added to a network interface.
     placed: Vec<Vec<Placed>>,
     guard: GuardKind,
-    /// Connections to the addresses can outlive a planned move: all are on interfaces, and guarded by the kernel.
+    /// Whether connections can survive a planned handover, which requires all VIPs to be on
+    /// interfaces with the kernel guard.
     spares: bool,
     notify: Option<Command>,
     scripts: Vec<Script>,
-    /// Interfaces that are watched beside those of addresses.
+    /// Interfaces from `track-interface`, monitored in addition to those of the VIPs.
     interfaces: Vec<String>,
     place: Place,
 }
 
-/// Addresses that are listened on only while this node holds them.
+/// Returns the VIPs, on which this node listens only while it holds them.
 pub(crate) fn held(cluster: &Cluster) -> Vec<Held> {
     let held =
         |address: &VirtualAddress| Held { ip: address.ip, guarded: address.holding != Holding::BindOnly };
     cluster.addresses.iter().map(held).collect()
 }
 
-/// The addresses, and what guards each.
+/// Returns each VIP with the name of its guard mechanism.
 pub(crate) fn guarded(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     let kind = guard_kind(cluster).name();
     let guard = |address: &VirtualAddress| match address.holding {
@@ -61,7 +62,7 @@ pub(crate) fn guarded(cluster: &Cluster) -> Vec<(IpAddr, &'static str)> {
     cluster.addresses.iter().map(guard).collect()
 }
 
-/// The addresses of a group that are put on interfaces.
+/// Returns the VIPs of `group` that are added to an interface, that is, not `bind-only`.
 fn placed(group: &AddressGroup<'_>) -> Vec<Placed> {
     let placed = |address: &VirtualAddress| match &address.holding {
         Holding::BindOnly => None,
@@ -79,7 +80,7 @@ fn guard_kind(cluster: &Cluster) -> GuardKind {
     }
 }
 
-/// This process votes in a cluster and carries no traffic.
+/// Returns whether this process is a witness, which votes but carries no traffic.
 pub(crate) fn is_witness(cluster: &Cluster, config: &Config) -> bool {
     own(cluster, &name(config)).is_some_and(|node| node.witness)
 }
@@ -92,7 +93,7 @@ fn own<'a>(cluster: &'a Cluster, name: &str) -> Option<&'a Node> {
     cluster.nodes.iter().find(|node| node.name == name)
 }
 
-/// True where the configuration lists this process as a node.
+/// Returns whether the `cluster` section lists this process as a node.
 pub(crate) fn has_itself(config: &Config) -> bool {
     config.cluster.as_ref().is_some_and(|cluster| own(cluster, &name(config)).is_some())
 }
@@ -103,7 +104,8 @@ fn finding(severity: Severity, cluster: &Cluster, place: &Place, text: &str) -> 
 }
 
 impl Membership {
-    /// Finds this process among the nodes, and reads its credentials. What there is to say is added to `found`.
+    /// Finds this process in the node list and reads its credentials. Diagnostics are appended to
+    /// `found`.
     pub(crate) fn read(config: &Config, world: &dyn World, found: &mut Vec<Diagnostic>) -> Option<Self> {
         let cluster = config.cluster.as_ref()?;
         let place = &cluster.place;
@@ -123,12 +125,12 @@ impl Membership {
         let (placed, guard) = (groups.iter().map(placed).collect::<Vec<_>>(), guard_kind(cluster));
         let on_interfaces = placed.iter().flatten().count();
         let (events, counts) = (Events::default(), Arc::<Counts>::default());
-        // A witness checks nothing.
+        // A witness runs no health checks.
         let shares = cluster.shared_health && !me.witness;
         let others = cluster.nodes.iter().filter(|node| !node.witness).count().saturating_sub(1);
         let settings = Settings {
             health: Health::new(shares, events.clone(), Arc::clone(&counts)),
-            // A witness carries no traffic.
+            // A witness carries no traffic, so it replicates no stick tables.
             shares: if me.witness { Shares::default() } else { Shares::new(others, events.clone()) },
             cluster: cluster.name.clone(),
             me: member(me),
@@ -143,7 +145,8 @@ impl Membership {
             events,
             counts,
         };
-        // A witness never holds.
+        // A witness never holds VIPs, so it gets no interface addresses, `notify` command or
+        // scripts below.
         let spares = guard == GuardKind::Kernel && on_interfaces == cluster.addresses.len();
         let placed = if me.witness { vec![Vec::new(); groups.len()] } else { placed };
         let notify = cluster.notify.as_ref().filter(|_| !me.witness).map(|notify| Command {
@@ -180,7 +183,7 @@ impl Membership {
         })
     }
 
-    /// Interfaces that addresses are to be put on, and that are not there.
+    /// Returns an error message for each VIP interface or tracked interface that does not exist.
     pub(crate) fn missing(&self) -> Vec<String> {
         let is_there = |name: &str| nix::net::if_::if_nametoindex(name).is_ok();
         let placed = || self.placed.iter().flatten();
@@ -199,16 +202,16 @@ impl Membership {
         missing.map(text).chain(tracked).collect()
     }
 
-    /// How many groups of addresses have a holder each; one where there is no address.
+    /// Returns the number of VIP groups, which is 1 if there are no VIPs.
     pub(crate) fn groups(&self) -> usize {
         self.groups.len().max(1)
     }
 
-    /// What does to the kernel what this node decides about a group, where there is anything to do. Needs privileges, and changes
-    /// nothing yet.
+    /// Opens the kernel interface that manages a group's VIPs, or returns `None` if none of them is
+    /// on an interface. Requires privileges but changes nothing yet.
     ///
     /// # Errors
-    /// What is not there or not permitted, and what to do.
+    /// Returns a message that names the missing resource or permission and the remedy.
     pub(crate) fn kernel(&self, group: usize) -> Result<Option<Linux>, String> {
         let Some(placed) = self.placed.get(group).filter(|placed| !placed.is_empty()) else {
             return Ok(None);
@@ -228,7 +231,8 @@ impl Membership {
         })
     }
 
-    /// The name by which the guard of a group is known: the cluster's, and for all groups but the first that of its lowest address.
+    /// Returns the nftables table name of a group's guard: the cluster name, plus the lowest VIP
+    /// for every group but the first.
     fn table(&self, group: usize) -> String {
         let cluster = &self.settings.cluster;
         let lowest = self.groups.get(group).and_then(|group| group.addresses.iter().min());
@@ -238,41 +242,43 @@ impl Membership {
         }
     }
 
-    /// The addresses of a group, as far as connections to them can outlive a planned move.
+    /// Returns the VIPs of a group whose connections can survive a planned handover.
     pub(crate) fn spared(&self, group: usize) -> Vec<Placed> {
         self.placed.get(group).filter(|_| self.spares).cloned().unwrap_or_default()
     }
 
-    /// How this node proves itself.
+    /// Returns the credentials with which this node authenticates to its peers.
     pub(crate) fn identity(&self) -> Identity {
         self.settings.identity.clone()
     }
 
-    /// What is run when the addresses of a group move.
+    /// Returns the `notify` command to run when a group's VIPs are acquired or released.
     pub(crate) fn notify(&self, group: usize) -> Option<Command> {
         let addresses = self.groups.get(group).map(|group| group.addresses.clone()).unwrap_or_default();
         self.notify.clone().map(|notify| Command { addresses, ..notify })
     }
 
-    /// What says whether this node may hold the addresses.
+    /// Returns the `track-script` checks that decide whether this node may hold VIPs.
     pub(crate) fn scripts(&self) -> &[Script] {
         &self.scripts
     }
 
-    /// How long this node holds at most, once it was heard.
+    /// Returns the lease length: how long this node may hold the VIPs after a majority has
+    /// acknowledged it.
     pub(crate) fn lease(&self) -> Duration {
         Lease::new(self.settings.election.1).length()
     }
 
-    /// Does what may need privileges, and all that an operator can mend if it fails.
+    /// Performs the startup steps that may need privileges or can fail for reasons that an operator
+    /// can fix.
     ///
     /// # Errors
-    /// What is wrong, where, and what to do.
+    /// Returns a message with the cause, the configuration line and the remedy.
     pub(crate) fn prepare(self) -> Result<Prepared, String> {
         let Self { settings, place, groups, .. } = self;
         let cluster = settings.cluster.clone();
         let prepared = Prepared::new(settings);
-        // One group is the leader's, as are all addresses without `spread`.
+        // A single group always follows the leader, as all VIPs do without `spread`.
         let spread =
             |prepared: Prepared| if groups.len() > 1 { prepared.spread(&groups) } else { Ok(prepared) };
         prepared.and_then(spread).map_err(|error| {
@@ -294,7 +300,7 @@ fn member(node: &Node) -> Member {
     Member { name: node.name.clone(), address: node.address, witness: node.witness }
 }
 
-/// What the credentials' files hold now, of a node that runs; what there is to say is added to `found`.
+/// Reads this node's credentials from their files. Diagnostics are appended to `found`.
 pub(crate) fn credentials(
     cluster: &Cluster,
     config: &Config,
@@ -313,7 +319,8 @@ pub(crate) fn credentials(
     }
 }
 
-/// How this node proves itself, and what there is to warn about.
+/// Loads and validates this node's credentials. Also returns a warning if the certificate has
+/// expired or expires soon.
 fn identity(cluster: &Cluster, name: &str, world: &dyn World) -> Result<(Identity, Option<String>), String> {
     let read = |file: &str| {
         world.read(Path::new(file)).map_err(|error| {
@@ -367,7 +374,8 @@ mod tests {
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use lb_cluster::transport::keygen::Authority;
 
-    /// What is said of a cluster with these lines to a process called `lb1`.
+    /// Reads a cluster section with the extra `lines` as node `lb1`. Returns whether that
+    /// succeeded, and the diagnostics.
     fn said(dir: &Path, lines: &str) -> (bool, String) {
         let text = format!(
             "global\n localpeer lb1\ncluster edge\n node lb1 127.0.0.1:7000\n node lb2 127.0.0.2:7000\n \

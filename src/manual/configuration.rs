@@ -1,4 +1,5 @@
-//! haproxy.cfg(5): every word that lb knows, from the parser's tables and the engine's.
+//! Generates haproxy.cfg(5), which lists every known keyword from the parser's and the engine's
+//! tables.
 
 use super::roff::Roff;
 use haproxy_cfg_parser::model::Class;
@@ -21,7 +22,7 @@ backend pages
     server web1 192.0.2.11:8080 check
     server web2 192.0.2.12:8080 check";
 
-/// A heading, and which rows stand below it.
+/// A section heading and the predicate that selects its keywords.
 type Part = (&'static str, fn(&Row) -> bool);
 
 const PARTS: &[Part] = &[
@@ -43,7 +44,7 @@ fn is_keyword(row: &Row, section: &str) -> bool {
     row.class == Class::Keyword && row.section == section
 }
 
-/// An entry: the word, what follows it, and its line of doc.
+/// A man page entry: the keyword, its arguments and its one-line description.
 type Entry = (String, String, &'static str);
 
 pub(super) fn page() -> String {
@@ -95,7 +96,8 @@ fn listed(words: &BTreeSet<String>) -> String {
     words.iter().map(String::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// A word with its section, where that is not one of the usual ones.
+/// Returns the keyword's name, prefixed with its section unless that is `global` or a proxy
+/// section.
 fn named(row: &Row) -> String {
     match row.section {
         "" | "global" | "proxy" => row.name.to_owned(),
@@ -103,7 +105,8 @@ fn named(row: &Row) -> String {
     }
 }
 
-/// Rows as entries, sorted. An action that several rulesets have is one entry.
+/// Converts keyword specs to sorted entries, merging an action that several rule sets share into
+/// one.
 fn entries<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<Entry> {
     let mut entries = BTreeSet::new();
     let mut actions: BTreeMap<(&str, &'static str), Vec<&str>> = BTreeMap::new();
@@ -117,7 +120,7 @@ fn entries<'a>(rows: impl Iterator<Item = &'a Row>) -> BTreeSet<Entry> {
                 entries.insert((named(row), format!("({})", row.example), row.doc));
             }
             _ => {
-                // The example is the whole line, or the part that begins with the word.
+                // Strip the keyword from the start of its example, leaving the arguments.
                 let rest = row.example.strip_prefix(row.name).unwrap_or_default().trim_start();
                 entries.insert((named(row), rest.to_owned(), row.doc));
             }

@@ -1,16 +1,17 @@
-//! `--print`: the manual's pages and the shells' completions, made from the tables that the program works by.
+//! `--print`: man pages and shell completions, generated from the flag and keyword tables.
 //!
-//! `packaging/manual` and `packaging/completions` keep what it prints (`tests/manual.rs`).
+//! The output is checked in under `packaging/manual` and `packaging/completions` (see
+//! `tests/manual.rs`).
 
 mod configuration;
 mod program;
 mod roff;
 mod shells;
 
-/// A file's name, and what makes its text.
+/// Name of a generated file and the function that renders it.
 type File = (&'static str, fn() -> String);
 
-/// All files.
+/// All files that `--print` can generate.
 const PAGES: [File; 5] = [
     ("lb.1", program::page),
     ("haproxy.cfg.5", configuration::page),
@@ -19,23 +20,23 @@ const PAGES: [File; 5] = [
     ("lb.fish", shells::fish),
 ];
 
-/// A file by its name.
+/// One of the generated files, as an index into `PAGES`.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Page(usize);
 
 impl Page {
-    /// None: there is no such file.
+    /// Returns the generated file called `name`, if there is one.
     pub(crate) fn find(name: &str) -> Option<Self> {
         PAGES.iter().position(|(known, _)| *known == name).map(Self)
     }
 
-    /// What the file says.
+    /// Renders the file's contents.
     pub(crate) fn text(self) -> String {
         PAGES.get(self.0).map(|(_, make)| make()).unwrap_or_default()
     }
 }
 
-/// The names of all files, for messages.
+/// Returns the comma-separated names of all generated files, for error messages.
 pub(crate) fn names() -> String {
     PAGES.map(|(name, _)| name).join(", ")
 }

@@ -1,9 +1,9 @@
-//! lb(1): the command line.
+//! Generates lb(1), the man page of the command line.
 
 use super::roff::Roff;
 use crate::cli::FLAGS;
 
-/// What exit codes mean, by what was asked.
+/// Exit codes and their meanings.
 const CODES: &[(&str, &str)] = &[
     ("0", "It ended as it was asked to, or what -c read is good."),
     ("1", "It could not start, or what -c read is wrong."),

@@ -1,12 +1,12 @@
-//! Text for man(7).
+//! Minimal writer for man(7) markup.
 
 use std::fmt::Write;
 
-/// A page that grows.
+/// A man page under construction.
 pub(super) struct Roff(String);
 
 impl Roff {
-    /// Begins a page: its name, section of the manual, and what it is in a few words.
+    /// Starts a page with its name, manual section and one-line summary.
     pub(super) fn new(name: &str, section: u8, what: &str) -> Self {
         let version = env!("CARGO_PKG_VERSION");
         let mut page = Self(format!(
@@ -27,12 +27,12 @@ impl Roff {
         let _ = writeln!(self.0, ".SS {}", quoted(title));
     }
 
-    /// A paragraph.
+    /// Appends a paragraph.
     pub(super) fn text(&mut self, text: &str) {
         let _ = writeln!(self.0, ".PP\n{}", escaped(text));
     }
 
-    /// Lines as they are.
+    /// Appends an indented, preformatted block.
     pub(super) fn code(&mut self, text: &str) {
         let _ = writeln!(self.0, ".PP\n.nf\n.RS 4");
         text.lines().for_each(|line| {
@@ -41,7 +41,7 @@ impl Roff {
         let _ = writeln!(self.0, ".RE\n.fi");
     }
 
-    /// A word with what follows it, and below them a text.
+    /// Appends a tagged paragraph: `word` in bold followed by `rest`, with `text` below.
     pub(super) fn item(&mut self, word: &str, rest: &str, text: &str) {
         let gap = if rest.is_empty() || rest.starts_with('(') { "" } else { " " };
         let _ = writeln!(self.0, ".TP\n\\fB{}\\fR{gap}{}\n{}", inline(word), inline(rest), escaped(text));
@@ -56,12 +56,12 @@ fn quoted(text: &str) -> String {
     format!("\"{}\"", inline(text))
 }
 
-/// Text within a line: no dash becomes a hyphen, and no backslash a command.
+/// Escapes backslashes, dashes and quotes, so that roff prints them literally.
 fn inline(text: &str) -> String {
     text.replace('\\', "\\e").replace('-', "\\-").replace('\'', "\\(aq").replace('"', "\\(dq")
 }
 
-/// Text that begins a line: a dot there would be a command.
+/// Escapes text at the start of a line, where roff would also treat a leading dot as a request.
 fn escaped(text: &str) -> String {
     let text = inline(text);
     if text.starts_with('.') { format!("\\&{text}") } else { text }

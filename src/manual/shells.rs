@@ -1,17 +1,17 @@
-//! Completions of the command line for bash, zsh and fish.
+//! Generates command-line completions for bash, zsh and fish.
 
 use crate::cli::{Act, FLAGS, Flag};
 use std::fmt::Write;
 
-/// What the word after a flag is.
+/// Kind of argument to complete after a flag.
 #[derive(Clone, Copy, PartialEq)]
 enum Next {
-    /// Another flag.
+    /// No argument; another flag follows.
     Flag,
     File,
     Folder,
     Process,
-    /// Something that a shell cannot know.
+    /// A free-form value that cannot be completed.
     Word,
 }
 
@@ -29,7 +29,7 @@ impl Next {
     }
 }
 
-/// The flags that the usage lists, with their docs.
+/// Returns the flags shown in the usage text, with their help lines.
 fn flags() -> impl Iterator<Item = (&'static Flag, &'static str)> {
     FLAGS.iter().filter_map(|flag| Some((flag, flag.doc?)))
 }
@@ -67,7 +67,7 @@ pub(super) fn bash() -> String {
 }
 
 pub(super) fn zsh() -> String {
-    // The first line must be this one.
+    // zsh requires `#compdef` on the first line.
     let mut text = format!("#compdef lb\n{}_arguments \\\n", head("#", "_lb"));
     for (flag, doc) in flags() {
         let next = match Next::of(flag) {
@@ -90,7 +90,7 @@ pub(super) fn fish() -> String {
     for (flag, doc) in flags() {
         let (kind, name) = match flag.name.strip_prefix('-') {
             Some(long) => ("-l", long),
-            // Also for one letter: flags cannot be joined.
+            // Use old-style `-o` even for single letters, because flags cannot be combined.
             None => ("-o", flag.name),
         };
         let next = match Next::of(flag) {

@@ -1,31 +1,31 @@
-//! The program's allocator.
+//! The global allocator.
 
 use libmimalloc_sys::{mi_free, mi_malloc, mi_realloc, mi_zalloc};
 use mimalloc::MiMalloc;
 use std::alloc::{GlobalAlloc, Layout};
 
-/// mimalloc, asked for an alignment only where what is wanted has one that memory does not have anyway: to ask costs
-/// a longer way through mimalloc for each larger piece, and more memory than the piece has.
+/// mimalloc wrapper that uses the aligned entry points only when the default alignment is
+/// insufficient. They take a slower path for larger allocations and use more memory.
 pub(crate) struct Memory;
 
-/// The alignment of all that mimalloc gives, and of smaller pieces their own size.
+/// Alignment that mimalloc guarantees. Smaller allocations are only aligned to their own size.
 const USUAL: usize = 16;
 
-/// Memory for `layout` is aligned without asking.
+/// Returns whether mimalloc's default alignment satisfies `layout`.
 #[inline]
 fn is_usual(layout: Layout) -> bool {
     layout.align() <= USUAL && layout.align() <= layout.size()
 }
 
-// SAFETY: all memory is mimalloc's, whose functions of both kinds may be mixed; it aligns each piece to 16 bytes, or to its size
-// rounded up to 8 where that is less.
+// SAFETY: all memory comes from mimalloc, whose aligned and unaligned functions may be mixed. It
+// aligns each allocation to 16 bytes, or to its size rounded up to 8 if that is less.
 unsafe impl GlobalAlloc for Memory {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         match is_usual(layout) {
-            // SAFETY: any size may be asked for.
+            // SAFETY: `mi_malloc` accepts any size.
             true => unsafe { mi_malloc(layout.size()) }.cast(),
-            // SAFETY: the caller's promises are the same.
+            // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
             false => unsafe { MiMalloc.alloc(layout) },
         }
     }
@@ -33,25 +33,26 @@ unsafe impl GlobalAlloc for Memory {
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
         match is_usual(layout) {
-            // SAFETY: any size may be asked for.
+            // SAFETY: `mi_zalloc` accepts any size.
             true => unsafe { mi_zalloc(layout.size()) }.cast(),
-            // SAFETY: the caller's promises are the same.
+            // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`.
             false => unsafe { MiMalloc.alloc_zeroed(layout) },
         }
     }
 
     #[inline]
     unsafe fn dealloc(&self, memory: *mut u8, _layout: Layout) {
-        // SAFETY: the memory comes from the functions above.
+        // SAFETY: `memory` was allocated by mimalloc through this allocator.
         unsafe { mi_free(memory.cast()) }
     }
 
     #[inline]
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         match is_usual(layout) && layout.align() <= size {
-            // SAFETY: the memory comes from the functions above, and any size may be asked for.
+            // SAFETY: `memory` was allocated by mimalloc through this allocator, and `mi_realloc`
+            // accepts any size.
             true => unsafe { mi_realloc(memory.cast(), size) }.cast(),
-            // SAFETY: the caller's promises are the same.
+            // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`.
             false => unsafe { MiMalloc.realloc(memory, layout, size) },
         }
     }
@@ -67,7 +68,7 @@ mod tests {
             for size in (0..200).map(|n| 1 + n * n) {
                 let layout = Layout::from_size_align(size, align).unwrap_or(Layout::new::<u8>());
                 let larger = 2 * size + 1;
-                // SAFETY: each piece is given back with the layout that it has.
+                // SAFETY: each allocation is reallocated and freed with its current layout.
                 unsafe {
                     let piece = Memory.alloc(layout);
                     assert!(piece.addr().is_multiple_of(align), "{size} {align}");
