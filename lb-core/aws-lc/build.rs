@@ -1,4 +1,5 @@
-//! Compiles the TLS half of AWS-LC, whose sources the crate with the other half brings but builds by cmake only.
+//! Compiles AWS-LC's libssl. The upstream `aws-lc-sys` crate ships its sources but can only build
+//! them with CMake.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
@@ -6,7 +7,7 @@ use std::{env, fs};
 fn main() {
     let (prefix, bindings) = crypto();
     let include = PathBuf::from(told(&prefix, "INCLUDE"));
-    // The bindings lie in `src` of the crate.
+    // The bindings file is in the upstream crate's `src` directory.
     let sources = bindings.ancestors().nth(2).map(|home| home.join("aws-lc/ssl")).unwrap_or_default();
     let mut files: Vec<PathBuf> = fs::read_dir(&sources)
         .unwrap_or_else(|error| panic!("{}: {error}", sources.display()))
@@ -20,7 +21,7 @@ fn main() {
     }
     build
         .cpp(true)
-        // The library needs nothing of the C++ runtime.
+        // libssl does not need the C++ runtime.
         .cpp_link_stdlib(None)
         .std("c++14")
         .files(&files)
@@ -34,7 +35,8 @@ fn main() {
     println!("cargo:rerun-if-changed=build.rs");
 }
 
-/// The prefix of the other half's symbols, which is its name among Cargo's `links`, and the file of its bindings.
+/// Returns libcrypto's symbol prefix, which is also its Cargo `links` name, and the path of its
+/// bindings.
 fn crypto() -> (String, PathBuf) {
     let found = env::vars_os().find_map(|(name, value)| {
         let prefix = name.to_str()?.strip_prefix("DEP_AWS_LC_")?.strip_suffix("_BINDINGS")?;
@@ -43,13 +45,13 @@ fn crypto() -> (String, PathBuf) {
     found.expect("aws-lc-sys says where its bindings are")
 }
 
-/// What the other half's build says under a key.
+/// Returns the metadata value that libcrypto's build script exported under `key`.
 fn told(prefix: &str, key: &str) -> String {
     let name = format!("DEP_{}_{key}", prefix.to_uppercase());
     env::var(&name).unwrap_or_else(|error| panic!("{name}: {error}"))
 }
 
-/// A source of the library, and not of its tests.
+/// Returns whether `file` is a C++ source of the library, excluding its tests.
 fn is_library(file: &Path) -> bool {
     let stem = file.file_stem().and_then(|stem| stem.to_str()).unwrap_or_default();
     file.extension().is_some_and(|end| end == "cc") && !stem.ends_with("_test")

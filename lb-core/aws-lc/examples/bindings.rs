@@ -1,5 +1,6 @@
-//! Writes `src/sys.rs` anew, for another release of AWS-LC or of the crate `openssl`. It needs libclang, and is told where AWS-LC's crate
-//! is, and folders of sources that call the library:
+//! Regenerates `src/sys.rs` for a new release of AWS-LC or of the `openssl` crate. Requires
+//! libclang. The arguments are the directory of `aws-lc-sys`, followed by the source directories
+//! that call the library:
 //!
 //! ```text
 //! cd lb-core/aws-lc
@@ -12,10 +13,11 @@ use std::error::Error;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// Headers of the half that speaks TLS.
+/// Header files of libssl.
 const HEADERS: [&str; 4] = ["ssl", "ssl3", "tls1", "dtls1"];
 
-/// Types that are wanted as well: of arguments, made by macros, or known to the other half by name alone.
+/// Additional types to generate: argument types, macro-generated types, and types that are opaque
+/// in libcrypto's bindings.
 const TYPES: [&str; 7] = [
     "SRTP_PROTECTION_PROFILE",
     "SSL_client_hello_cb_fn",
@@ -26,7 +28,7 @@ const TYPES: [&str; 7] = [
     "stack_st_SSL_CIPHER",
 ];
 
-/// Parts of which a name of TLS has one.
+/// Substrings that identify a symbol as TLS-related.
 const MARKS: [&str; 6] = ["SSL", "ssl", "TLS", "PSK", "SRTP", "OPENSSL"];
 
 const HEAD: &str = "//! What `ssl.h` of AWS-LC declares and callers use, as `examples/bindings.rs` writes it; the rest is the other half's.
@@ -76,7 +78,7 @@ fn builder(library: &Path) -> bindgen::Builder {
         .merge_extern_blocks(true)
 }
 
-/// Collects the words of all sources in a folder.
+/// Collects the identifiers of all Rust sources under `folder`.
 fn read(folder: &Path, all: &mut BTreeSet<String>) -> Result<(), Box<dyn Error>> {
     for entry in fs::read_dir(folder)? {
         let path = entry?.path();

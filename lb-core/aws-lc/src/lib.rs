@@ -1,7 +1,8 @@
-//! AWS-LC with its TLS half, under the name of the crate that `openssl-sys` asks for.
+//! AWS-LC including libssl, under the crate name that `openssl-sys` depends on.
 //!
-//! The crate of that name compiles the half with the ciphers by itself, but the one that speaks TLS by cmake, and makes its bindings
-//! anew each time, which needs clang. Here `build.rs` compiles that half from the same sources, and the bindings are a file.
+//! The upstream crate of that name compiles libcrypto itself, but needs CMake for libssl and clang
+//! to regenerate the bindings on every build. Here `build.rs` compiles libssl from the same
+//! sources, and the bindings are checked in.
 
 mod sys;
 

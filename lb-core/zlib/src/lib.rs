@@ -1,7 +1,9 @@
-//! zlib in Rust under the name of the C library that `flate2` asks for, so that no build needs cmake.
+//! Pure Rust zlib under the crate name of the C library that `flate2` depends on, so that no build
+//! needs CMake.
 //!
-//! `pingora-core` enables `flate2/zlib-ng`, whose C sources are configured by cmake. The workspace's manifest puts this crate in
-//! that library's place; the functions are those of `libz-rs-sys`, under the names and types that `flate2` calls.
+//! `pingora-core` enables `flate2/zlib-ng`, whose C sources are configured with CMake. The
+//! workspace manifest substitutes this crate, which exposes the functions of `libz-rs-sys` with the
+//! names and types that `flate2` expects.
 
 mod sys;
 
@@ -15,7 +17,7 @@ mod tests {
     use flate2::write::{DeflateEncoder, GzEncoder, ZlibEncoder};
     use std::io::{Read, Write};
 
-    /// Packs `text` with a writer and unpacks it with the reader of the same format.
+    /// Compresses `text` with an encoder and decompresses it with the matching decoder.
     macro_rules! there_and_back {
         ($text:expr, $encoder:ident, $decoder:ident) => {{
             let mut encoder = $encoder::new(Vec::new(), Compression::default());

@@ -17,7 +17,7 @@ pub use rust::{
 pub type alloc_func = extern "C" fn(voidpf, uInt, uInt) -> voidpf;
 pub type free_func = extern "C" fn(voidpf, voidpf);
 
-/// `libz_rs_sys::z_stream` as the C bindings declare it: allocators are always there.
+/// `libz_rs_sys::z_stream` as the C bindings declare it, with non-optional allocator functions.
 #[repr(C)]
 pub struct z_stream {
     pub next_in: *mut u8,
@@ -42,7 +42,8 @@ const _: () = assert!(align_of::<z_stream>() == align_of::<rust::z_stream>());
 macro_rules! forward {
     ($($name:ident($($argument:ident: $type:ty),*);)*) => {$(
         pub unsafe extern "C" fn $name(stream: *mut z_stream $(, $argument: $type)*) -> c_int {
-            // SAFETY: both streams have the same fields in the same places, and the caller keeps zlib's contract.
+            // SAFETY: both stream types have the same layout, and the caller upholds zlib's
+            // contract.
             unsafe { rust::$name(stream.cast() $(, $argument)*) }
         }
     )*};
