@@ -1,4 +1,4 @@
-//! What comes before a connection's first byte: connection rules, a PROXY header, session rules (manual 4.2
+//! Admission of a new connection: connection rules, PROXY header, then session rules (manual 4.2
 //! "tcp-request connection", "tcp-request session", 5.1 "accept-proxy").
 
 use super::Arrival;
@@ -13,7 +13,8 @@ use crate::thread::Counter;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// Sees a connection just accepted through all that; none: it is to be closed.
+/// Runs all admission steps, including the TLS handshake. Returns `None` if the connection must be
+/// closed.
 pub(crate) async fn enter(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     let rules = &arrival.frontend.rules;
     let prelude = arrival.session.as_ref().is_some_and(|session| session.listener.has_prelude());
@@ -21,7 +22,7 @@ pub(crate) async fn enter(arrival: Box<Arrival>) -> Option<Box<Arrival>> {
         arrival.count_session();
         return Some(arrival);
     }
-    // On the heap, so that tasks of connections without rules stay small.
+    // Boxed to keep the task small for connections without rules.
     Box::pin(examine(arrival)).await
 }
 
@@ -43,16 +44,17 @@ async fn examine(mut arrival: Box<Arrival>) -> Option<Box<Arrival>> {
     settle(&mut arrival, &frontend).then_some(arrival)
 }
 
-/// Admits a connection in clear text, in place; false: it is to be closed.
+/// Admits a cleartext connection in place. Returns `false` if it must be closed.
 pub async fn admit(arrival: &mut Arrival) -> bool {
     let frontend = Arc::clone(&arrival.frontend);
     begin(arrival, &frontend).await && settle(arrival, &frontend)
 }
 
-/// Connection rules, and the headers that come first; false: the connection is refused.
+/// Runs the connection rules and reads any NetScaler and PROXY headers. Returns `false` if the
+/// connection is rejected.
 async fn begin(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     if !pass(arrival, frontend, &frontend.rules.tcp_request_connection, |c| &c.dcon) {
-        // Nothing has been read yet, so nothing is owed.
+        // Nothing has been read yet, so a reset loses no data.
         arrival.io.reset_on_close();
         return false;
     }
@@ -71,12 +73,13 @@ async fn begin(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     true
 }
 
-/// Session rules; false: the connection is refused.
+/// Runs the session rules. Returns `false` if the connection is rejected.
 fn settle(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     if !pass(arrival, frontend, &frontend.rules.tcp_request_session, |c| &c.dses) {
         let is_encrypted = arrival.session.as_ref().is_some_and(|session| session.tls.is_some());
         if is_encrypted || expected(arrival).iter().any(Option::is_some) {
-            // What haproxy 2.6 calls a connection that only a rule refused.
+            // HAProxy 2.6 logs "Success" for a connection that had no error but was rejected by a
+            // rule.
             log(arrival, frontend, "Success");
         }
         return false;
@@ -88,18 +91,18 @@ fn settle(arrival: &mut Arrival, frontend: &Arc<Frontend>) -> bool {
     true
 }
 
-/// The headers that the connection begins with, in their order.
+/// Returns the headers expected at the start of the connection, in wire order.
 fn expected(arrival: &Arrival) -> [Option<Kind>; 2] {
     let Some(session) = &arrival.session else { return [None; 2] };
     let listener = &session.listener;
     let netscaler = session.expects.netscaler || listener.accept_netscaler.is_some();
     let proxy = session.expects.proxy || listener.accept_proxy;
-    // Without a number on the `bind` line it is zero.
+    // The magic number defaults to zero if the `bind` line has none.
     let magic = listener.accept_netscaler.unwrap_or(0);
     [netscaler.then_some(Kind::NetScaler(magic)), proxy.then_some(Kind::Proxy)]
 }
 
-/// Reads a header; its addresses become the connection's.
+/// Reads a PROXY or NetScaler header and copies its addresses to the session.
 async fn introduced(kind: Kind, arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Refusal> {
     let Some(session) = &mut arrival.session else { return Err(Refusal::Failed) };
     let timeouts = &frontend.timeouts;
@@ -123,7 +126,8 @@ async fn introduced(kind: Kind, arrival: &mut Arrival, frontend: &Frontend) -> R
     refusal.map_or(Ok(()), Err)
 }
 
-/// Runs rules; false: the connection is refused.
+/// Runs a ruleset. Returns `false` and increments the `refused` counter if it rejects the
+/// connection.
 fn pass(
     arrival: &mut Arrival,
     frontend: &Arc<Frontend>,
@@ -159,7 +163,7 @@ fn pass(
     }
 }
 
-/// Writes the line of a connection that became no session.
+/// Logs a connection that failed before becoming a session.
 fn log(arrival: &mut Arrival, frontend: &Arc<Frontend>, reason: &str) {
     with_exchange(arrival, frontend, |exchange| {
         (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Phase::Request);
@@ -167,7 +171,7 @@ fn log(arrival: &mut Arrival, frontend: &Arc<Frontend>, reason: &str) {
     });
 }
 
-/// Lends the connection to an exchange that has not begun.
+/// Calls `use_it` with a temporary exchange that borrows the session.
 fn with_exchange<T>(
     arrival: &mut Arrival,
     frontend: &Arc<Frontend>,

@@ -1,4 +1,5 @@
-//! A client's TLS handshake, between a PROXY header and the session rules (manual 4.2 "timeout client-hs").
+//! TLS handshake with a client, after the PROXY header and before the session rules (manual 4.2
+//! "timeout client-hs").
 
 use super::Arrival;
 use crate::clock;
@@ -9,7 +10,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// Has a connection go on encrypted; none: there is no memory for it, or no room (`maxsslconn`).
+/// Wraps the connection in TLS. Returns `None` if allocation fails or `maxsslconn` is reached.
 pub(super) fn encrypt(arrival: Arrival, endpoint: &Endpoint) -> Option<Arrival> {
     if arrival.plan.is_full_of_tls() {
         return None;
@@ -28,7 +29,7 @@ pub(super) fn encrypt(arrival: Arrival, endpoint: &Endpoint) -> Option<Arrival> 
     }
 }
 
-/// Shakes hands; what that finds is the session's from then on.
+/// Performs the TLS handshake and stores the session information and any error in the session.
 pub(super) async fn shake(arrival: &mut Arrival, frontend: &Frontend) -> Result<(), Failure> {
     let Arrival { io: Io::Tls(tls), deadline, session: Some(session), plan, .. } = arrival else {
         return Ok(());

@@ -1,4 +1,4 @@
-//! A connection just accepted: counted in all its places, with what rules and logs know about it.
+//! Newly accepted connections: admission, connection counters and initial session state.
 
 mod admission;
 mod handshake;
@@ -20,31 +20,33 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 use std::time::{Instant, SystemTime};
 
-/// A connection just accepted.
+/// A newly accepted client connection.
 pub struct Arrival {
-    /// The connection.
+    /// Client socket.
     pub io: Io,
-    /// Gives up what is waited for; the task's own.
+    /// Timer for the I/O timeouts of the connection's task.
     pub deadline: Deadline,
-    /// What outlives exchanges; lent to the running one.
+    /// Per-connection state. Moved into the running exchange and back.
     pub session: Option<Box<Session>>,
-    /// The plan that accepted it.
+    /// Plan that was current when the connection was accepted.
     pub plan: Arc<Plan>,
-    /// The frontend that it came to.
+    /// Frontend that accepted the connection.
     pub frontend: Arc<Frontend>,
-    /// Keeps it counted.
+    /// Guard that keeps the connection in the connection counters.
     pub counted: Counted,
-    /// The time within which it may be served; none: it came to an address that is always this node's.
+    /// VIP lease term during which the connection may be served. `None` if the destination is not a
+    /// VIP.
     pub tenure: Option<Tenure>,
 }
 
 thread_local! {
-    /// Connections that this thread has accepted.
+    /// Number of connections accepted by this thread.
     static NUMBER: Cell<u64> = const { Cell::new(0) };
 }
 
 impl Arrival {
-    /// Counts a connection from and to these `ends`, none for a unix socket.
+    /// Creates the session and counts the connection. `ends` holds the source and destination, both
+    /// `None` for a Unix socket.
     pub fn new(
         plan: Arc<Plan>,
         listener: Arc<Listener>,
@@ -84,7 +86,7 @@ impl Arrival {
 }
 
 impl Arrival {
-    /// Counts the session that the connection became once connection rules let it in.
+    /// Counts a new session, once the connection has passed admission.
     pub fn count_session(&self) {
         let counters = self.counted.stats.counters.mine();
         counters.sess_tot.inc();
@@ -100,8 +102,8 @@ impl Arrival {
     }
 }
 
-/// Counts a connection in all its places for as long as it lives. It holds nothing of the plan, which an idle connection
-/// outlives.
+/// Guard that counts a connection for the process, listener and frontend until dropped. Holds no
+/// reference to the plan, because an idle connection may outlive it.
 pub struct Counted {
     process: Arc<Limit>,
     listener: Arc<Limit>,

@@ -1,4 +1,5 @@
-//! What a connection to a server says of its client: in its PROXY header (manual 5.2 "send-proxy"), and by where it comes from.
+//! Client identity on a server connection: the PROXY header (manual 5.2 "send-proxy") and the
+//! source address.
 
 use crate::exchange::Exchange;
 use crate::proxy_protocol::{self, tlv};
@@ -9,7 +10,8 @@ use openssl::nid::Nid;
 use openssl::pkey::Id;
 use openssl::x509::X509;
 
-/// The header that a connection to `server` begins with; empty where it takes none.
+/// Builds the PROXY header for a connection to `server`. Empty if the server is not configured for
+/// one.
 pub fn introduction(server: &Server, exchange: &Exchange) -> Vec<u8> {
     let mut header = Vec::new();
     if let Some(style) = server.introduces {
@@ -78,8 +80,8 @@ fn key_algorithm(certificate: &X509) -> Option<String> {
     names.iter().find(|(id, _)| *id == key.id()).map(|(_, name)| format!("{name}{}", key.bits()))
 }
 
-/// The name of a connection to `server` that was opened for an exchange: by its PROXY header, where it comes from and leads to, and what
-/// it is called. Another exchange may use the connection where that would give the same.
+/// Builds the reuse key of a connection to `server` from its PROXY header, source, destination and
+/// pool name. Exchanges with equal keys may share a connection.
 pub(crate) fn identity(server: &Server, exchange: &Exchange) -> Vec<u8> {
     let mut said = introduction(server, exchange);
     let route = server.route(exchange);

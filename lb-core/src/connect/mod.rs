@@ -1,4 +1,4 @@
-//! Connections to servers: fresh ones, and idle ones that each thread keeps for itself.
+//! Server connections: establishing new ones and pooling idle ones per thread.
 
 mod introduce;
 mod opening;
@@ -29,28 +29,29 @@ use crate::net::Io;
 use crate::server::{Server, Slot, Tie};
 use std::sync::Arc;
 
-/// A server's connection in use, or a stream of one, with the places that it takes there.
+/// An active server connection or HTTP/2 stream, with the guards that account for it.
 #[derive(Debug)]
 pub struct Upstream<L = Link> {
-    /// Ends the connection when its server goes down, where that is asked for. Dropped before the connection.
+    /// Kill handle that closes the connection when the server goes down, if configured. Dropped
+    /// before the connection.
     pub tie: Option<Tie>,
-    /// The connection.
+    /// Connection or stream to the server.
     pub io: L,
-    /// Counts it among those in use on this thread.
+    /// Guard that counts the connection as in use on this thread.
     pub in_use: pool::InUse,
-    /// The place among those that the server serves.
+    /// Slot in the server's `maxconn` limit.
     pub slot: Slot,
-    /// The connection has carried an exchange before.
+    /// Whether the connection was used by an earlier exchange.
     pub reused: bool,
 }
 
 /// An idle connection that only one client may use (`http-reuse never`).
 #[derive(Debug)]
 pub struct Private {
-    /// The server.
+    /// Server that the connection leads to.
     pub server: Arc<Server>,
-    /// The connection.
+    /// Idle socket.
     pub io: Io,
-    /// How often the server had moved when it was made.
+    /// The server's address change count when the connection was opened.
     pub moves: u32,
 }

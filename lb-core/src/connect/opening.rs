@@ -1,5 +1,5 @@
-//! How connections to servers are opened, for traffic, health checks, rings and mails alike: the way there, a PROXY header,
-//! TLS behind that, and the first bytes.
+//! Opens server connections for traffic, health checks, rings and mailers: TCP connect, PROXY
+//! header, TLS handshake and initial data.
 
 use super::introduce::introduction;
 use super::{ConnectError, Route, dial, dial_briefly};
@@ -11,42 +11,43 @@ use crate::tls::{Connector, Failure, Protocols, Unshaken};
 use lb_wire::connect::classify;
 use std::net::SocketAddr;
 
-/// The PROXY header that a connection begins with.
+/// PROXY header to send at the start of a connection.
 pub(crate) enum Header {
     None,
-    /// Written for somebody, as [`introduction`] does.
+    /// Header serialised for a client by [`introduction`].
     Written(Vec<u8>),
-    /// Speaks for nobody: version 1 names the connection's own end and where it leads, as HAProxy's health checks do.
+    /// Header without a client. Version 1 carries the connection's own addresses, as in HAProxy's
+    /// health checks.
     Own(Style),
 }
 
-/// What a TLS session begins with.
+/// Parameters of the TLS handshake with a server.
 pub(crate) struct Hello<'a> {
     pub(crate) connector: &'a Connector,
-    /// The name that the server is asked for.
+    /// Server name for SNI.
     pub(crate) name: Option<String>,
-    /// Protocols that are offered instead of those of the server's line.
+    /// ALPN protocols that override those of the `server` line.
     pub(crate) protocols: Option<&'a Protocols>,
-    /// The first bytes may go before the handshake.
+    /// Whether the initial data may be sent as TLS early data.
     pub(crate) hurries: bool,
 }
 
-/// A connection that is to be opened.
+/// Parameters for opening a server connection.
 pub(crate) struct Opening<'a> {
     pub(crate) route: Route<'a>,
     pub(crate) header: Header,
     pub(crate) tls: Option<Hello<'a>>,
-    /// Set for a health check, whose connection may be over before anything has to be waited for: whether bytes follow
-    /// soon, or none ever (see [`dial_briefly`]).
+    /// Set for health checks, whose connection may finish without ever blocking. The value is the
+    /// `quiet` argument of [`dial_briefly`].
     pub(crate) brief: Option<bool>,
 }
 
 /// Why a connection could not be opened.
 #[derive(Debug)]
 pub(crate) enum NotOpened {
-    /// There is none.
+    /// The transport connection failed.
     Connection(ConnectError),
-    /// There is one, and no TLS session on it.
+    /// The transport connected, but the TLS handshake failed.
     Session(Unshaken),
 }
 
@@ -61,12 +62,12 @@ impl From<NotOpened> for ConnectError {
 }
 
 impl<'a> Opening<'a> {
-    /// A connection that begins with nothing of lb's own.
+    /// Describes a connection without a PROXY header or TLS.
     pub(crate) fn plain(route: Route<'a>) -> Self {
         Self { route, header: Header::None, tls: None, brief: None }
     }
 
-    /// A connection to `server` on behalf of an exchange, as the server's line asks for it.
+    /// Describes a connection to `server` for `exchange`, as configured on the `server` line.
     pub(crate) fn of(server: &'a Server, exchange: &Exchange) -> Self {
         let header = introduction(server, exchange);
         let tls = server.way.encryption();
@@ -82,14 +83,15 @@ impl<'a> Opening<'a> {
         }
     }
 
-    /// Opens the connection: by the time that there is one, all of the header has been sent, and TLS has shaken hands. Gives
-    /// the connection and how many bytes of `first` went with it.
+    /// Connects, sends the whole PROXY header and completes the TLS handshake. Returns the
+    /// connection and the number of bytes of `first` already sent.
     ///
     /// # Errors
-    /// There is no connection before the deadline, or no TLS session on it.
+    /// Fails if the connection or the TLS handshake fails or exceeds the deadline.
     pub(crate) async fn make(self, first: &[u8], deadline: &mut Deadline) -> Result<(Io, usize), NotOpened> {
         let Self { route, header, tls, brief } = self;
-        // Behind TLS nothing may go in clear text, and nothing before a header that is yet to be written.
+        // The payload cannot go with the connect if it must be encrypted or must follow a header
+        // that is not built yet.
         let early = if tls.as_ref().is_some_and(|hello| hello.hurries) { first } else { b"" };
         let first = if tls.is_some() || matches!(header, Header::Own(_)) { b"" } else { first };
         let (written, joined);
@@ -118,7 +120,7 @@ impl<'a> Opening<'a> {
         if !rest.is_empty() {
             match io.write_all(&rest, deadline).await {
                 Ok(()) => {}
-                // A health check finds in its next step what has failed here.
+                // A health check detects this failure in its next step.
                 Err(_) if brief.is_some() => {}
                 Err(Fail::Timeout) => return Err(NotOpened::Connection(ConnectError::Timeout)),
                 Err(Fail::Io(error)) => return Err(NotOpened::Connection(classify(error))),
@@ -137,7 +139,7 @@ impl Hello<'_> {
     }
 }
 
-/// Writes the header that speaks for nobody on a connection that leads to `to`.
+/// Builds the PROXY header for a connection to `to` that has no client.
 fn own(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
     let to = match to {
         ServerAddress::Inet(to) => Some(*to),
@@ -149,11 +151,11 @@ fn own(style: Style, io: &Io, to: &ServerAddress) -> Vec<u8> {
     header
 }
 
-/// Connects to `server` for an exchange, with what the server's line says in front of `first`; gives the connection and how
-/// many bytes of `first` were sent.
+/// Connects to `server` for an exchange, with the PROXY header and TLS if configured. Returns the
+/// connection and the number of bytes of `first` already sent.
 ///
 /// # Errors
-/// As [`dial`]'s.
+/// Fails like [`dial`].
 pub async fn open(
     server: &Server,
     exchange: &Exchange,

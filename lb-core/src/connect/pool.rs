@@ -1,4 +1,5 @@
-//! Idle connections to servers. Each thread keeps its own and takes another's where it has none.
+//! Pool of idle server connections. Each thread has its own and takes from other threads when it is
+//! empty.
 
 mod named;
 
@@ -12,32 +13,33 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Which idle connections a request may take.
+/// Filter on the idle connections that a request may reuse.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Wanted {
-    /// Only what has carried a second request already, so that the server is known to keep it.
+    /// Only connections that have carried a second request, which proves that the server supports
+    /// reuse.
     Proven,
-    /// Any.
+    /// Any idle connection.
     Any,
 }
 
-/// An idle connection.
+/// A pooled connection.
 #[derive(Debug)]
 struct Idle {
     io: Io,
     since: Instant,
-    /// How often the server had moved when it was asked for.
+    /// The server's address change count when the connection was requested.
     moves: u32,
-    /// The connection has carried a second request.
+    /// Whether the connection has carried a second request.
     proven: bool,
 }
 
-/// The idle connections of one server on one thread, the latest of each kind last.
+/// Idle connections of one server on one thread. Each list ends with the most recently used.
 #[derive(Debug, Default)]
 struct Shelf {
     proven: VecDeque<Idle>,
     fresh: VecDeque<Idle>,
-    /// Connections that suit only requests of one name; none: the server has had no such connection.
+    /// Connections restricted to requests with a matching reuse key. Allocated on first use.
     named: Option<Box<Named>>,
 }
 
@@ -46,7 +48,7 @@ impl Shelf {
         self.proven.len() + self.fresh.len() + self.named.as_ref().map_or(0, |named| named.len())
     }
 
-    /// Takes the one that was used last and is still open.
+    /// Takes the most recently used connection that is still open.
     fn take(&mut self, server: &Server, wanted: Wanted) -> Option<Idle> {
         let moves = server.moves();
         let kinds = [Some(&mut self.proven), Some(&mut self.fresh).filter(|_| wanted == Wanted::Any)];
@@ -61,7 +63,7 @@ impl Shelf {
         None
     }
 
-    /// Closes those that the server has ended, from the oldest on.
+    /// Drops connections that the server has closed, starting with the oldest.
     fn drop_ended(&mut self, server: &Server) {
         for kind in [&mut self.proven, &mut self.fresh] {
             while kind.front_mut().is_some_and(|idle| !idle.io.is_quiet()) {
@@ -71,14 +73,14 @@ impl Shelf {
         }
     }
 
-    /// Closes one that suits some requests alone, whichever that is.
+    /// Closes an arbitrary connection that has a reuse key.
     fn drop_named(&mut self, server: &Server) {
         if self.named.as_mut().is_some_and(|named| named.drop_any()) {
             uncount(server, 1);
         }
     }
 
-    /// Closes all but those that `keep` wants.
+    /// Closes the connections for which `keep` returns `false`.
     fn retain(&mut self, server: &Server, mut keep: impl FnMut(&mut Idle) -> bool) {
         let before = self.len();
         self.proven.retain_mut(&mut keep);
@@ -90,7 +92,8 @@ impl Shelf {
     }
 }
 
-/// The idle connections of one server, by thread. A thread's own lock is free unless another just looks for one there.
+/// Per-thread pools of one server's idle connections. A lock is only contended while another thread
+/// tries to take a connection.
 #[derive(Debug, Default)]
 pub struct Shelves(OnceLock<PerThread<Mutex<Shelf>>>);
 
@@ -99,46 +102,48 @@ impl Shelves {
         self.0.get_or_init(|| PerThread::new(server.counters.iter().count()))
     }
 
-    /// How many there are on each of so many threads.
+    /// Returns the number of idle connections for each of `threads` threads.
     pub(crate) fn by_thread(&self, threads: usize) -> Vec<usize> {
         let count = |shelf: &Mutex<Shelf>| shelf.lock().unwrap_or_else(PoisonError::into_inner).len();
-        // Most servers of a long list may never have had one.
+        // Avoid allocating: in a large backend, most servers may never have had an idle connection.
         self.0.get().map_or_else(|| vec![0; threads], |all| all.iter().map(count).collect())
     }
 
     fn mine(&self, server: &Server) -> MutexGuard<'_, Shelf> {
-        // What is on a shelf is whole at any time.
+        // Poisoning can be ignored because the pool is always consistent.
         self.all(server).mine().lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// What one thread needs of one server.
+/// One thread's connection demand for one server.
 struct Need {
     server: Arc<Server>,
-    /// How often the server had moved when this was last looked at.
+    /// The server's address change count at the last check.
     moves: u32,
-    /// Most connections to the server in use at once, on this thread, lately: what is worth keeping.
+    /// Smoothed peak of concurrently used connections on this thread, which is the target pool
+    /// size.
     need: usize,
-    /// The most connections in use at once since the last purge.
+    /// Peak of concurrently used connections since the last purge.
     peak: usize,
     used: usize,
 }
 
 thread_local! {
-    /// By the servers' own numbers.
+    /// This thread's connection demand, indexed by the server's `uid`.
     static NEEDS: RefCell<Vec<Option<Need>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Most idle connections that one thread keeps for one server without a `pool-max-conn`.
+/// Maximum number of idle connections per server and thread.
 const MAX_IDLE: usize = 4096;
 
-/// As many connections that suit some requests alone are kept in any case: how many are in use says little of which will be asked for.
+/// Number of keyed connections kept regardless of demand, because the number in use does not
+/// predict which keys will be requested.
 const FEW: usize = 5;
 
-/// How long an idle connection is kept (`pool-purge-delay`, default 5 s).
+/// Default for `pool-purge-delay`, the time an idle connection is kept.
 pub(crate) const PURGE_DELAY: Duration = Duration::from_secs(5);
 
-/// Runs `f` on what this thread needs of the server, which is made at the first call.
+/// Calls `f` with this thread's demand record for `server`, creating it on first use.
 #[inline]
 fn with_need<T>(server: &Arc<Server>, f: impl FnOnce(&mut Need) -> T) -> T {
     NEEDS.with_borrow_mut(|needs| {
@@ -158,7 +163,7 @@ fn with_need<T>(server: &Arc<Server>, f: impl FnOnce(&mut Need) -> T) -> T {
 }
 
 impl Need {
-    /// Closes what leads to where the server was before.
+    /// Closes idle connections to the server's previous address after an address change.
     #[inline]
     fn follow(&mut self) {
         let moves = self.server.moves();
@@ -169,14 +174,14 @@ impl Need {
     }
 }
 
-/// Idle connections of this thread.
+/// Returns the number of idle connections on this thread.
 pub(crate) fn idle() -> usize {
     NEEDS.with_borrow(|needs| {
         needs.iter().flatten().map(|need| need.server.idle_connections.mine(&need.server).len()).sum()
     })
 }
 
-/// Counts one connection as in use on this thread for as long as it lives.
+/// Guard that counts one connection as in use on this thread until dropped.
 #[derive(Debug)]
 pub struct InUse {
     server: usize,
@@ -184,7 +189,7 @@ pub struct InUse {
 }
 
 impl InUse {
-    /// How often the server had moved when the connection was asked for.
+    /// Returns the server's address change count at the time the connection was requested.
     pub fn moves(&self) -> u32 {
         self.moves
     }
@@ -200,7 +205,7 @@ impl Drop for InUse {
     }
 }
 
-/// Says that a connection to the server is in use from now on.
+/// Counts a connection to `server` as in use until the returned guard is dropped.
 #[inline]
 pub fn begin(server: &Arc<Server>) -> InUse {
     with_need(server, |need| {
@@ -210,13 +215,14 @@ pub fn begin(server: &Arc<Server>) -> InUse {
     })
 }
 
-/// Takes an idle connection that is still open: the one that this thread used last, else one of another thread.
+/// Takes an open idle connection: this thread's most recently used, or else one from another
+/// thread.
 #[inline]
 pub fn take(server: &Arc<Server>, wanted: Wanted) -> Option<Io> {
     find(server, |shelf| shelf.take(server, wanted))
 }
 
-/// The same among those of a name.
+/// Takes an open idle connection whose reuse key is `name`.
 pub(crate) fn take_named(server: &Arc<Server>, wanted: Wanted, name: &[u8]) -> Option<Io> {
     find(server, |shelf| shelf.named.as_mut()?.take(server, wanted, name))
 }
@@ -231,19 +237,21 @@ fn find(server: &Arc<Server>, mut take: impl FnMut(&mut Shelf) -> Option<Idle>) 
     if let Some(idle) = own {
         return Some(idle.io);
     }
-    // A shelf in use is passed over: that is no more than an idle connection that came too late.
+    // Skip locked pools. At worst this misses an idle connection, as if it had been returned too
+    // late.
     let taken = shelves.others().filter_map(|shelf| take(&mut *shelf.try_lock().ok()?)).next();
     taken.and_then(|idle| idle.io.moved_here())
 }
 
-/// Keeps a connection that is whole for later requests; closes it where no more are needed than there are, or the
-/// server's limits say no, or the server has moved since. `proven`: it has carried a second request.
+/// Returns a reusable connection to the pool. Closes it instead if the pool already covers the
+/// demand, a limit is reached, or the server's address has changed. `proven` means that it has
+/// carried a second request.
 #[inline]
 pub fn give(server: &Arc<Server>, in_use: InUse, io: Io, proven: bool, now: Instant) {
     give_named(server, in_use, io, proven, now, None);
 }
 
-/// The same for one that suits only requests of this name, if there is one.
+/// Returns a connection to the pool like `give`, under the reuse key `name` if there is one.
 #[inline]
 pub(crate) fn give_named(
     server: &Arc<Server>,
@@ -271,7 +279,8 @@ pub(crate) fn give_named(
             shelf.drop_ended(server);
         }
         if name.is_some() && same && keeps && !has_room(&shelf) {
-            // The name that was asked for last is the likeliest to be asked for again.
+            // Evict another keyed connection: the most recent key is the most likely to be
+            // requested again.
             shelf.drop_named(server);
         }
         if same && has_room(&shelf) {
@@ -288,7 +297,8 @@ pub(crate) fn give_named(
     });
 }
 
-/// Drops this thread's connections that the server closed, and those idle for too long. Called about once a second.
+/// Drops this thread's pooled connections that the server closed or that exceeded
+/// `pool-purge-delay`. Called about once a second.
 pub fn purge(now: Instant) {
     NEEDS.with_borrow_mut(|needs| {
         for slot in needs.iter_mut() {
@@ -341,12 +351,12 @@ mod tests {
         let server = server(" server s 127.0.0.1:81");
         let (mut first, ended) = connected();
         drop(ended);
-        // The event loop has seen it.
+        // Wait until the event loop has noticed the close.
         poll_fn(|cx| first.poll_read_ready(cx)).await.unwrap();
         let in_use = begin(&server);
         give(&server, in_use, first, false, Instant::now());
 
-        // A request that may not take an idle one (`http-reuse safe`) comes with its own.
+        // A request that may not reuse an idle connection (`http-reuse safe`) opens a new one.
         let (second, mut open) = connected();
         let in_use = begin(&server);
         give(&server, in_use, second, false, Instant::now());
@@ -393,7 +403,7 @@ mod tests {
         assert!(take_named(&server, Wanted::Proven, b"a").is_none());
         assert!(take_named(&server, Wanted::Proven, b"b").is_some());
         assert_eq!(server.idle.load(Ordering::Relaxed), 1);
-        // Where there is room for one, it is the last name's.
+        // With room for only one connection, the most recent key wins.
         let (connection, there) = connected();
         open.push(there);
         let scarce = self::server(" server s 127.0.0.1:81 pool-max-conn 1");
@@ -404,7 +414,7 @@ mod tests {
         assert!(take_named(&scarce, Wanted::Any, b"a").is_none());
         assert!(take_named(&scarce, Wanted::Any, b"b").is_some());
         assert_eq!(scarce.idle.load(Ordering::Relaxed), 0);
-        // The server has ended the other.
+        // The server closes the remaining connection.
         open.clear();
         tokio::task::yield_now().await;
         purge(Instant::now() + PURGE_DELAY);

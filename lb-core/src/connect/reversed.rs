@@ -1,5 +1,5 @@
-//! Servers that connect to lb themselves (`rhttp@`): their connections, of HTTP/2, carry requests to them (manual 4.3
-//! "attach-srv").
+//! Reverse HTTP (`rhttp@`): servers open HTTP/2 connections to lb, which then sends requests over
+//! them (manual 4.3 "attach-srv").
 
 use super::Wire;
 use crate::http::h2::{Shared, Stream};
@@ -13,23 +13,25 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Whose connection a client's becomes, and the name by which requests find it.
+/// Target of an `attach-srv` rule: the server that takes over a client connection, and the
+/// connection's pool name.
 #[derive(Clone, Debug)]
 pub struct Attachment {
-    /// The server.
+    /// Server that the connection is attached to.
     pub server: Arc<Server>,
-    /// The name, if the server's line has requests ask for one.
+    /// Name that requests must match to use the connection, if the `server` line requires one.
     pub name: Option<Box<[u8]>>,
 }
 
-/// A connection that its server has made, and its name.
+/// A reverse connection and its pool name.
 #[derive(Debug)]
 struct Arrived {
     connection: Shared,
     name: Option<Box<[u8]>>,
 }
 
-/// Connections that a server has made. All threads use them, whichever reads and writes them.
+/// Reverse connections opened by one server. Usable from all threads, regardless of which thread
+/// does their I/O.
 #[derive(Debug, Default)]
 pub struct Arrivals(Mutex<Vec<Arrived>>);
 
@@ -38,32 +40,33 @@ impl Arrivals {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A stream on the connection of that name that has most room.
+    /// Opens a stream on the connection named `name` that has the most free stream capacity.
     pub(crate) fn take(&self, name: Option<&[u8]>) -> Option<Stream> {
         let all = self.all();
         let fitting = all.iter().filter(|one| one.name.as_deref() == name);
         fitting.max_by_key(|one| one.connection.lock().room())?.connection.open()
     }
 
-    /// Has no further exchange use a connection.
+    /// Removes a connection so that no further exchange uses it.
     pub(crate) fn forget(&self, connection: &Shared) {
         self.all().retain(|known| !known.connection.is(connection));
     }
 }
 
-/// The task of a connection.
+/// Task that performs the I/O of a reverse connection.
 struct Driver {
     wire: Wire,
     attachment: Attachment,
-    /// Ends who does not say hello.
+    /// Deadline for the peer's HTTP/2 preface.
     deadline: Deadline,
     tenure: Option<Tenure>,
-    /// Exchanges find it.
+    /// Whether the connection has been made available to exchanges.
     is_listed: bool,
 }
 
-/// Has a client's connection, of which `received` has been read, carry requests to the server that the client is, once it has
-/// said hello within `patience`; `tenure`: the time within which the connection may be served.
+/// Turns an accepted connection into a server connection and drives it. `received` holds the bytes
+/// already read, `patience` is the timeout for the peer's HTTP/2 preface, and `tenure` is the VIP
+/// lease term.
 pub(crate) async fn serve(
     io: Io,
     received: &[u8],
@@ -80,7 +83,7 @@ pub(crate) async fn serve(
 }
 
 impl Driver {
-    /// Ready when the connection is to be closed.
+    /// Drives the connection. Returns `Ready` when it must be closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.wire.connection.lock().drive(cx.waker());
         loop {

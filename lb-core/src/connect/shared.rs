@@ -1,5 +1,5 @@
-//! Connections of HTTP/2 to servers, which many exchanges use at once. Each belongs to one thread, where a task of its own reads
-//! and writes it, until another takes it over that has none.
+//! Multiplexed HTTP/2 connections to servers. Each is driven by a task on one thread, until a
+//! thread without a usable connection takes it over.
 
 use super::Wire;
 use super::introduce::identity;
@@ -17,28 +17,28 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-/// The exchanges that may use a connection.
+/// Restriction on which exchanges may use a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
-    /// The client's connection of this number alone.
+    /// Only exchanges of the client connection with this number.
     Private(u64),
-    /// The exchanges of that client, until an answer has come whole.
+    /// Only exchanges of the client connection with this number, until one response has completed.
     Unproven(u64),
-    /// Any exchange that the connection suits.
+    /// Any exchange with a matching destination and reuse key.
     All,
 }
 
-/// A connection that exchanges find.
+/// An HTTP/2 connection in this thread's pool.
 struct Kept {
     connection: Shared,
     server: Arc<Server>,
-    /// Where it leads.
+    /// Destination address.
     to: ServerAddress,
-    /// What it says of whom it speaks for (see [`identity`]).
+    /// Reuse key (see [`identity`]).
     said: Box<[u8]>,
     marking: Marking,
     may_use: Use,
-    /// How often it had been taken over when this thread had it.
+    /// The connection's takeover count when this thread acquired it.
     moves: u32,
 }
 
@@ -51,7 +51,7 @@ struct Offer {
     marking: Marking,
 }
 
-/// The shared connections to a server.
+/// HTTP/2 connections to one server that other threads may take over while they are idle.
 #[derive(Debug, Default)]
 pub struct Offers(Mutex<Vec<Offer>>);
 
@@ -62,7 +62,7 @@ impl Offers {
 }
 
 impl Kept {
-    /// Lets other threads have it while it is idle.
+    /// Makes the connection available for takeover by other threads while it is idle.
     fn offer(&self) {
         let (connection, to, said) = (self.connection.clone(), self.to.clone(), self.said.clone());
         self.server.offers.all().push(Offer { connection, to, said, marking: self.marking });
@@ -70,11 +70,11 @@ impl Kept {
 }
 
 thread_local! {
-    /// By the servers' own numbers.
+    /// This thread's HTTP/2 connections, indexed by the server's `uid`.
     static KEPT: RefCell<Vec<Vec<Kept>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Does something with this thread's connections to a server.
+/// Calls `act` with this thread's connections to `server`.
 fn with_kept<T>(server: &Server, act: impl FnOnce(&mut Vec<Kept>) -> T) -> T {
     KEPT.with_borrow_mut(|kept| {
         if kept.len() <= server.uid {
@@ -84,7 +84,7 @@ fn with_kept<T>(server: &Server, act: impl FnOnce(&mut Vec<Kept>) -> T) -> T {
     })
 }
 
-/// A stream on a connection that stands and may carry the exchange.
+/// Opens a stream on an established connection that `exchange` is allowed to use.
 pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) -> Option<Stream> {
     if server.connects_itself() {
         return server.arrivals.take(server.way.name(exchange).as_deref());
@@ -99,7 +99,8 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
         kept.iter().find_map(|kept| {
             let may = match kept.may_use {
                 Use::Private(number) | Use::Unproven(number) => number == own,
-                // The server may be ending a connection on which nothing runs: a first request could not be sent again.
+                // The server may be closing an idle connection, and a client's first request could
+                // not be retried.
                 Use::All => !first || reuse != HttpReuse::Safe || !kept.connection.lock().is_idle(),
             };
             let suits = may
@@ -116,7 +117,7 @@ pub(crate) fn take(server: &Arc<Server>, exchange: &Exchange, reuse: HttpReuse) 
     take_over(server, exchange)
 }
 
-/// A stream on an idle connection of another thread, which is this one's from now on.
+/// Moves an idle connection from another thread to this one and opens a stream on it.
 #[cold]
 fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
     let (to, said) = (server.reach(exchange.dst()), identity(server, exchange));
@@ -141,7 +142,7 @@ fn take_over(server: &Arc<Server>, exchange: &Exchange) -> Option<Stream> {
     stream
 }
 
-/// Has a fresh connection carry the exchange and others beside it.
+/// Starts HTTP/2 on a new connection, adds it to the pool and opens a stream for `exchange`.
 #[cold]
 pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Stream {
     let connection = Shared::to_server(server.way.speech.limits, io);
@@ -159,7 +160,7 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
         },
         moves: 0,
     };
-    // A connection without room for one stream gives one on which nothing comes.
+    // If the connection allows no stream at all, return a dummy stream that never receives data.
     let stream = connection.open().unwrap_or_else(|| connection.stream(usize::MAX));
     if kept.may_use == Use::All {
         kept.offer();
@@ -169,7 +170,8 @@ pub(crate) fn begin(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: Ht
     stream
 }
 
-/// An answer has come whole on a stream. `bound`: the server knows who is on its connection, which is for that client alone.
+/// Records that a response completed on `stream`, which allows wider reuse. `bound` means that the
+/// server authenticated the connection, so other clients must not use it.
 pub(crate) fn proven(server: &Server, stream: &Stream, bound: bool) {
     if server.connects_itself() {
         if bound {
@@ -195,19 +197,19 @@ pub(crate) fn proven(server: &Server, stream: &Stream, bound: bool) {
     });
 }
 
-/// Forgets all of this thread's.
+/// Clears this thread's pool of HTTP/2 connections.
 pub(crate) fn clear() {
     KEPT.take();
 }
 
-/// The task of a connection.
+/// Task that performs the I/O of one connection.
 struct Driver {
     wire: Wire,
     server: Arc<Server>,
     deadline: Deadline,
-    /// Since when no exchange uses it.
+    /// Time since which the connection has been idle.
     idle: Option<Instant>,
-    /// How often the connection had been taken over when this began.
+    /// The connection's takeover count when this task started.
     moves: u32,
 }
 
@@ -221,7 +223,7 @@ impl Driver {
         poll_fn(|cx| self.poll(cx)).await;
     }
 
-    /// Ready when the connection is to be closed.
+    /// Drives the connection. Returns `Ready` when it must be closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         {
             let mut connection = self.wire.connection.lock();
@@ -250,7 +252,8 @@ impl Driver {
         }
     }
 
-    /// Counts it among idle connections while it is one; true: it has been found to be of no more use.
+    /// Updates the idle count and timer. Returns `true` if the connection became idle and is being
+    /// closed instead of pooled.
     fn rest(&mut self, is_idle: bool) -> bool {
         if is_idle == self.idle.is_some() {
             return false;
@@ -270,7 +273,7 @@ impl Driver {
         let delay = config.pool_purge_delay.unwrap_or(PURGE_DELAY);
         self.deadline.after(now, Some(delay));
         let mut connection = self.wire.connection.lock();
-        // No delay means that no idle connection is kept.
+        // A `pool-purge-delay` of zero disables pooling.
         let is_wanted = connection.room() > 0
             && !delay.is_zero()
             && most.is_none_or(|most| others < most)
@@ -281,12 +284,13 @@ impl Driver {
         !is_wanted
     }
 
-    /// Hears more; false: nothing more comes.
+    /// Reads more frames and enforces the idle timeout. Returns `false` when the connection has
+    /// ended.
     fn poll_hear(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let heard = self.wire.poll_hear(cx);
         if heard.is_pending() && self.idle.is_some() && self.deadline.poll(cx) {
             let mut connection = self.wire.connection.lock();
-            // A server that does not even take the farewell gets none.
+            // If an earlier GOAWAY is still unsent, close without waiting for it.
             let is_told = connection.is_left();
             connection.leave();
             return Poll::Ready(!is_told);
@@ -303,13 +307,13 @@ impl Drop for Driver {
         let mut connection = self.wire.connection.lock();
         let is_taken = connection.moves() != self.moves;
         if is_taken {
-            // This task may have been the last to ask for what comes.
+            // This task may hold the socket's read waker, so wake the new owner.
             connection.stir();
         } else {
             connection.lose();
         }
         drop(connection);
-        // At the thread's end there may be none left.
+        // The thread-local may already be destroyed during thread exit.
         let _ = KEPT.try_with(|kept| {
             if let Some(kept) = kept.borrow_mut().get_mut(self.server.uid) {
                 kept.retain(|kept| !kept.connection.is(&self.wire.connection) || kept.moves != self.moves);
@@ -321,7 +325,8 @@ impl Drop for Driver {
     }
 }
 
-/// A fresh connection as the exchange uses it.
+/// Wraps a new connection in a link for `exchange`: a stream for HTTP/2, otherwise the connection
+/// itself.
 #[inline]
 pub(crate) fn carry(server: &Arc<Server>, io: Io, exchange: &Exchange, reuse: HttpReuse) -> Link {
     if server.way.speech.is_shared(&io, exchange) {

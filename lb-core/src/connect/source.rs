@@ -1,4 +1,4 @@
-//! Where connections to a server come from (manual 4.2 and 5.2 "source").
+//! Source address of server connections (manual 4.2 and 5.2 "source").
 
 use crate::exchange::Exchange;
 use crate::sample::HeaderAddress;
@@ -6,17 +6,17 @@ use haproxy_cfg_parser::model::{self, Address, Host};
 use lb_wire::connect::{Origin, Ports};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-/// What a `source` says.
+/// A compiled `source` setting.
 #[derive(Debug, Default)]
 pub struct Source {
-    /// None: the system chooses.
+    /// Local address to bind. `None` lets the kernel choose.
     address: Option<SocketAddr>,
     ports: Option<Ports>,
     interface: Option<String>,
     foreign: Option<Foreign>,
 }
 
-/// `usesrc`: connections seem to come from somebody else.
+/// Non-local source address for transparent proxying (`usesrc`).
 #[derive(Debug)]
 enum Foreign {
     Fixed(SocketAddr),
@@ -24,15 +24,15 @@ enum Foreign {
     Client,
     /// The client's address.
     ClientIp,
-    /// The address in a header.
+    /// The address found in a request header (`hdr_ip`).
     Header(HeaderAddress),
 }
 
 impl Source {
-    /// What the words say.
+    /// Compiles a parsed `source` setting.
     ///
     /// # Errors
-    /// What of it lb does not do, or what means nothing.
+    /// Returns a message if the setting is unsupported or invalid.
     pub fn new(source: &model::Source) -> Result<Self, String> {
         let (address, ports) = match &source.address {
             Address::Inet { host, ports: (low, high), .. } => {
@@ -51,22 +51,24 @@ impl Source {
         Ok(Self { address, ports, interface: source.interface.clone(), foreign: foreign.transpose()? })
     }
 
-    /// The source needs privileges that a process without root's does not have.
+    /// Returns whether the setting requires root privileges (`usesrc` or `interface`).
     pub fn is_privileged(&self) -> bool {
         self.foreign.is_some() || self.interface.is_some()
     }
 
-    /// Connections are from somebody, and for nobody else.
+    /// Returns whether the source address depends on the client or request, which restricts
+    /// connection reuse.
     pub(crate) fn is_personal(&self) -> bool {
         !matches!(self.foreign, None | Some(Foreign::Fixed(_)))
     }
 
-    /// Connections are from whom a request names, and for no other request.
+    /// Returns whether the source address comes from a request header, and so may differ for each
+    /// request.
     pub(crate) fn is_by_request(&self) -> bool {
         matches!(self.foreign, Some(Foreign::Header(_)))
     }
 
-    /// Where a connection comes from that is for an exchange; for none: a check's.
+    /// Returns the source to bind for `exchange`, or for a health check if it is `None`.
     pub(crate) fn of(&self, exchange: Option<&Exchange>) -> Origin<'_> {
         let foreign = self.foreign.as_ref().zip(exchange);
         Origin {

@@ -1,29 +1,30 @@
-//! Which version of HTTP a server is spoken to in (manual 5.2 "proto", "alpn", "ws").
+//! Selection of the HTTP version used with a server (manual 5.2 "proto", "alpn", "ws").
 
 use crate::exchange::Exchange;
 use crate::http::{HeaderId, h2};
 use crate::net::Io;
 use crate::tls::Protocols;
 
-/// What a server's line says of it.
+/// HTTP version settings of a `server` line.
 #[derive(Debug, Default)]
 pub struct Speech {
-    /// HTTP/2, or HTTP/1; none: the server chooses in TLS, and without it HTTP/1 is spoken.
+    /// `true` for HTTP/2, `false` for HTTP/1. `None` negotiates by ALPN, or uses HTTP/1 without
+    /// TLS.
     pub protocol: Option<bool>,
-    /// The version that web sockets are spoken in.
+    /// HTTP version for WebSocket requests: `true` for HTTP/2.
     pub websockets: Option<bool>,
-    /// The version that health checks by HTTP are spoken in.
+    /// HTTP version for HTTP health checks: `true` for HTTP/2.
     pub checks: Option<bool>,
-    /// What TLS offers for web sockets instead of the line's `alpn`.
+    /// ALPN protocols for WebSocket requests, which override `alpn`.
     pub(crate) offered: Option<Protocols>,
-    /// Some connection may carry HTTP/2.
+    /// Whether any connection to the server may use HTTP/2.
     pub may_share: bool,
-    /// Limits of such a connection (`tune.h2.be.*`, `max-reuse`).
+    /// Limits of HTTP/2 connections (`tune.h2.be.*`, `max-reuse`).
     pub limits: h2::Limits,
 }
 
 impl Speech {
-    /// How the exchange is to be carried; none: as the server has chosen.
+    /// Returns whether `exchange` must use HTTP/2, or `None` if ALPN decides.
     #[inline]
     pub(crate) fn wanted(&self, exchange: &Exchange) -> Option<bool> {
         if !self.may_share {
@@ -32,13 +33,13 @@ impl Speech {
         if is_websocket(exchange) { self.websockets } else { self.protocol }
     }
 
-    /// What TLS offers for the exchange, where that is not what the line says.
+    /// Returns the ALPN protocols for `exchange` if they differ from the server's `alpn`.
     #[inline]
     pub(crate) fn offered(&self, exchange: &Exchange) -> Option<&Protocols> {
         self.offered.as_ref().filter(|_| is_websocket(exchange))
     }
 
-    /// A fresh connection carries HTTP/2.
+    /// Returns whether the new connection `io` uses HTTP/2.
     #[inline]
     pub(crate) fn is_shared(&self, io: &Io, exchange: &Exchange) -> bool {
         if !self.may_share {
@@ -55,7 +56,7 @@ impl Speech {
     }
 }
 
-/// The request asks for a web socket.
+/// Returns whether the request is a WebSocket upgrade.
 fn is_websocket(exchange: &Exchange) -> bool {
     let headers = &exchange.request.headers;
     let asks = |value: &[u8]| value.eq_ignore_ascii_case(b"websocket");

@@ -1,15 +1,17 @@
-//! Why there is no connection to a server, as expressions tell it (manual 7.3.3 "bc_err", 7.3.4 "ssl_bc_err").
+//! Server connection errors as reported by sample fetches (manual 7.3.3 "bc_err", 7.3.4
+//! "ssl_bc_err").
 
 use super::{ConnectError, NotOpened, SocksFailure};
 use crate::net::Fault;
 use crate::tls::LibraryError;
 
-/// Why the last attempt to connect has failed.
+/// Reason why the last connection attempt failed.
 #[derive(Debug)]
 pub struct Unopened {
-    /// HAProxy's number and words; none: the server refused, or said nothing, of which HAProxy tells nothing.
+    /// HAProxy's error code and message. `None` if the connection was refused or timed out, for
+    /// which HAProxy reports no error.
     pub fault: Option<&'static Fault>,
-    /// The TLS handshake was begun; what the library says of its end.
+    /// `Some` if the TLS handshake failed, with the TLS library's error if there is one.
     pub tls: Option<Option<LibraryError>>,
 }
 

@@ -1,4 +1,4 @@
-//! The way from here to a server: what its line says of how connections are made.
+//! Transport options of a `server` line, which determine how its connections are opened.
 
 use super::source::Source;
 use super::{Hello, Opening, Route, Speech};
@@ -9,35 +9,36 @@ use crate::tls::{Connector, is_constant};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What a server's line says of its connections (manual 5.2 "source", "socks4", "tcp-ut", "tfo").
+/// Transport options of a server (manual 5.2 "source", "socks4", "tcp-ut", "tfo").
 #[derive(Debug, Default)]
 pub struct Way {
-    /// `source`.
+    /// `source`: the local address to connect from.
     pub source: Source,
     /// `socks4`: the proxy to go through.
     pub socks: Option<ServerAddress>,
-    /// `check-via-socks4`: checks go through it too.
+    /// `check-via-socks4`: whether health checks also use the SOCKS4 proxy.
     pub checks_via_socks: bool,
-    /// `tcp-ut`: the longest time without an acknowledgement.
+    /// `tcp-ut`: maximum time that sent data may remain unacknowledged.
     pub user_timeout: Option<Duration>,
-    /// `tfo`: the first bytes travel with the handshake.
+    /// `tfo`: whether to use TCP Fast Open.
     pub fast_open: bool,
-    /// The maker of TLS sessions, for traffic or for checks.
+    /// TLS connector for traffic or health checks.
     pub tls: Option<Arc<Connector>>,
-    /// `pool-conn-name`: the name by which its connections are found again, in place of the one that TLS asks for.
+    /// `pool-conn-name`: expression that names pooled connections, instead of the SNI.
     pub pool_name: Option<Expr>,
-    /// Which version of HTTP the server is spoken to in.
+    /// HTTP version settings.
     pub speech: Speech,
 }
 
 impl Way {
-    /// The maker of traffic's TLS sessions; none: traffic goes in clear text.
+    /// Returns the TLS connector for traffic, or `None` if traffic is cleartext.
     #[inline]
     pub fn encryption(&self) -> Option<&Connector> {
         self.tls.as_deref().filter(|connector| connector.is_for_traffic())
     }
 
-    /// The name by which an exchange finds its connections; none: they have none, or not for this one.
+    /// Returns the pool name for `exchange`, from `pool-conn-name` or else the SNI, if there is
+    /// one.
     pub(crate) fn name(&self, exchange: &Exchange) -> Option<Box<[u8]>> {
         let Some(expr) = &self.pool_name else {
             return self.encryption()?.name(exchange).map(|name| name.into_bytes().into());
@@ -47,7 +48,7 @@ impl Way {
         Some(name.into())
     }
 
-    /// That name may differ from request to request.
+    /// Returns whether the pool name may differ between requests.
     pub(crate) fn is_personal(&self) -> bool {
         match &self.pool_name {
             Some(name) => !is_constant(name.text()),
@@ -55,19 +56,20 @@ impl Way {
         }
     }
 
-    /// The way to `to` for an exchange.
+    /// Builds the route to `to` for an exchange.
     pub(crate) fn to(&self, to: ServerAddress, exchange: &Exchange) -> Route<'_> {
         Route { via: self.socks.as_ref(), from: self.source.of(Some(exchange)), ..self.plain(to) }
     }
 
-    /// The way to `to` for a check, which may go through the proxy.
+    /// Builds the route to `to` for a health check, via the SOCKS4 proxy if `through` is set.
     pub(crate) fn check(&self, to: ServerAddress, through: bool) -> Route<'_> {
         let via = self.socks.as_ref().filter(|_| through);
-        // Checks send nothing with the handshake.
+        // Health checks do not use TCP Fast Open.
         Route { via, fast_open: false, ..self.plain(to) }
     }
 
-    /// The connection to `to` for lb itself, which speaks for no client; `name`: that TLS asks for.
+    /// Describes a connection to `to` that lb opens for itself, without a client. `name` is the
+    /// SNI.
     pub(crate) fn own(&self, to: ServerAddress, name: Option<&String>) -> Opening<'_> {
         let tls = self.encryption();
         Opening {

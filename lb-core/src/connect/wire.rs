@@ -1,24 +1,24 @@
-//! What a connection of HTTP/2 to a server sends and hears.
+//! Socket I/O of an HTTP/2 connection to a server.
 
 use crate::http::h2::Shared;
 use crate::http::message::Request;
 use std::cell::RefCell;
 use std::task::{Context, Poll, ready};
 
-/// Most bytes that are read at once.
+/// Maximum number of bytes per read.
 const READ: usize = 64 * 1024;
 
 thread_local! {
     static BYTES: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A connection with its socket.
+/// An HTTP/2 server connection with its I/O state.
 #[derive(Debug)]
 pub(crate) struct Wire {
     pub(crate) connection: Shared,
-    /// A frame that is not whole yet.
+    /// Bytes of an incomplete frame.
     partial: Vec<u8>,
-    /// The server takes nothing more, but may have more to say.
+    /// Whether writing has failed. The server may still have sent data to read.
     is_mute: bool,
 }
 
@@ -27,7 +27,7 @@ impl Wire {
         Self { connection, partial: Vec::new(), is_mute: false }
     }
 
-    /// Sends what there is to send.
+    /// Writes the pending output to the socket.
     pub(crate) fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(mut io) = self.connection.io() else { return Poll::Ready(()) };
         let mut connection = self.connection.lock();
@@ -39,7 +39,7 @@ impl Wire {
             }
             match io.poll_write(cx, connection.pending()) {
                 Poll::Ready(Ok(length @ 1..)) => connection.sent(length),
-                // What the server has said before is still to be read.
+                // Keep the connection: data that the server already sent must still be read.
                 Poll::Ready(_) => self.is_mute = true,
                 Poll::Pending => {
                     connection.offered();
@@ -50,7 +50,7 @@ impl Wire {
         Poll::Ready(())
     }
 
-    /// Reads once, and has whole frames do what they do; false: nothing more comes.
+    /// Reads once and processes the complete frames. Returns `false` on EOF or error.
     pub(crate) fn poll_hear(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         BYTES.with_borrow_mut(|bytes| {
             bytes.resize(READ, 0);
@@ -66,7 +66,7 @@ impl Wire {
         })
     }
 
-    /// Has whole frames do what they do, and keeps the rest.
+    /// Processes the complete frames in `bytes` and buffers the remainder.
     pub(crate) fn take(&mut self, bytes: &[u8]) {
         let mut connection = self.connection.lock();
         let taken = connection.receive(bytes, &mut Request::default()).taken;
@@ -75,7 +75,7 @@ impl Wire {
         self.partial.extend_from_slice(&bytes[taken..]);
     }
 
-    /// Holds no more memory than what has come takes.
+    /// Releases unused buffer capacity.
     pub(crate) fn rest(&mut self) {
         self.partial.shrink_to_fit();
     }

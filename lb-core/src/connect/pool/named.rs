@@ -1,10 +1,11 @@
-//! Idle connections that suit some requests alone. A name says which: the client that is presented, and the destination.
+//! Idle connections that only requests with the same reuse key may use. The key covers the client
+//! identity and the destination.
 
 use super::{Idle, Wanted, uncount};
 use crate::server::Server;
 use std::collections::HashMap;
 
-/// Such connections of one server on one thread, the latest of each name last.
+/// Keyed idle connections of one server on one thread. Each list ends with the most recently used.
 #[derive(Debug, Default)]
 pub(super) struct Named {
     by_name: HashMap<Box<[u8]>, Vec<Idle>>,
@@ -21,7 +22,7 @@ impl Named {
         self.len += 1;
     }
 
-    /// Takes the one of this name that was used last and is still open.
+    /// Takes the most recently used open connection with the key `name`.
     pub(super) fn take(&mut self, server: &Server, wanted: Wanted, name: &[u8]) -> Option<Idle> {
         let moves = server.moves();
         let all = self.by_name.get_mut(name)?;
@@ -40,7 +41,7 @@ impl Named {
         found
     }
 
-    /// Closes one; false: there is none.
+    /// Closes an arbitrary connection. Returns `false` if there is none.
     pub(super) fn drop_any(&mut self) -> bool {
         let Some(name) = self.by_name.keys().next().cloned() else { return false };
         if let Some(all) = self.by_name.get_mut(&name) {
@@ -53,7 +54,8 @@ impl Named {
         true
     }
 
-    /// Closes all but those that `keep` wants, which the caller counts.
+    /// Closes the connections for which `keep` returns `false`. The caller updates the server's
+    /// idle count.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut Idle) -> bool) {
         self.by_name.retain(|_, all| {
             all.retain_mut(&mut keep);
