@@ -1,7 +1,7 @@
-//! A request and its response in flight, with all that rules, logs and statistics ask about it.
+//! State of one HTTP request and its response, as used by rules, logs and statistics.
 //!
-//! An [`Exchange`] holds no socket: the exchange loop in [`crate::http`] drives it, rules and logs only read and
-//! edit it, and so it is tested without any I/O.
+//! An [`Exchange`] holds no socket. The exchange loop in [`crate::http`] drives it, and rules and
+//! logs only read and modify it, so they can be tested without I/O.
 
 mod meter;
 mod peeked;
@@ -30,50 +30,54 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::{Duration, Instant, SystemTime};
 use tokio::sync::oneshot;
 
-/// The client's connection, as rules and logs see it. It outlives the exchanges on it.
+/// State of a client connection that is visible to rules and logs. Outlives the exchanges on the
+/// connection.
 #[derive(Debug, Clone)]
 pub struct Session {
-    /// The number among those of its thread.
+    /// Sequence number of the connection, unique within its thread.
     pub number: u64,
-    /// The client's address, as a PROXY header or rules may have set it; none for a unix socket.
+    /// Client address, possibly overridden by a PROXY header or rules. `None` for a Unix socket.
     pub src: Option<SocketAddr>,
-    /// The address that it reached, likewise.
+    /// Destination address, possibly overridden by a PROXY header or rules. `None` for a Unix
+    /// socket.
     pub dst: Option<SocketAddr>,
-    /// Both as the connection itself has them, which only connection rules change (`fc_src`, `fc_dst`).
+    /// Source and destination of the connection itself (`fc_src`, `fc_dst`). Only connection rules
+    /// change them.
     pub ends: (Option<SocketAddr>, Option<SocketAddr>),
-    /// Where it was accepted.
+    /// Listener that accepted the connection.
     pub listener: Arc<Listener>,
-    /// The socket, for those who ask the kernel about it; none where nobody does, and of a unix socket.
+    /// Socket, for sample fetches that query the kernel. Empty if the frontend has none of those,
+    /// and for a Unix socket.
     pub socket: Weak<TcpStream>,
-    /// A rule says that it carries HTTP/2, or HTTP/1 (`switch-mode`).
+    /// HTTP version forced by a `switch-mode` rule: `true` for HTTP/2, `false` for HTTP/1.
     pub protocol: Option<bool>,
-    /// When it was accepted, by the wall clock (logs) ...
+    /// Wall-clock time of the accept, for logs.
     pub accepted_at: SystemTime,
-    /// ... and by the steady clock (timers).
+    /// Monotonic time of the accept, for timers.
     pub accepted: Instant,
     /// Variables of scope `sess`.
     pub vars: Vars,
-    /// Headers that rules say come first.
+    /// Headers that connection rules expect at the start of the connection.
     pub expects: Expects,
-    /// What a PROXY header said.
+    /// Received PROXY protocol header.
     pub proxied: Option<Box<Header>>,
-    /// Facts of its TLS session; none: the connection is in clear text.
+    /// TLS session information. `None` for a cleartext connection.
     pub tls: Option<Arc<Facts>>,
-    /// Why its PROXY header or its TLS handshake has failed.
+    /// Error from the PROXY header or the TLS handshake.
     pub fault: Option<&'static Fault>,
-    /// The rule that ended the connection's own rules.
+    /// Last rule that terminated a connection or session ruleset.
     pub last_rule: Option<RulePlace>,
-    /// How many requests it has carried, the present one included.
+    /// Number of requests on this connection, including the current one.
     pub requests: u64,
-    /// What its rules track.
+    /// Stick counters tracked by connection and session rules.
     pub tracked: Option<Arc<Tracked>>,
-    /// The streams and what was odd about it, where it carries HTTP/2.
+    /// HTTP/2 connection state, for stream and glitch counts. `None` for other protocols.
     pub shared: Option<h2::Shared>,
-    /// The server whose connection it is to become.
+    /// Reverse HTTP server that this connection will be attached to (`attach-srv`).
     pub attached: Option<Box<Attachment>>,
 }
 
-/// What a connection begins with, by its rules.
+/// Headers that connection rules expect before the payload.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Expects {
     /// A PROXY header (`tcp-request connection expect-proxy`).
@@ -82,32 +86,34 @@ pub struct Expects {
     pub netscaler: bool,
 }
 
-/// Memory of the moving average of times: HAProxy's `TIME_STATS_SAMPLES`.
+/// Window size of the moving averages of times, like HAProxy's `TIME_STATS_SAMPLES`.
 const TIME_SAMPLES: u64 = 512;
 
-/// Moments of an exchange; `None`: not reached. Logs print the differences (manual 8.4 "Timing events").
+/// Timestamps of an exchange; `None` for stages not reached. Logs print the differences (manual 8.4
+/// "Timing events").
 #[derive(Clone, Copy, Debug)]
 pub struct Times {
-    /// The wall clock when the exchange began: accept for the first on a connection, the end of the one before for later ones.
+    /// Wall-clock start of the exchange: the accept for the first one on a connection, otherwise
+    /// the end of the previous one.
     pub began_at: SystemTime,
-    /// The beginning by the steady clock.
+    /// Monotonic start time of the exchange.
     pub began: Instant,
     /// Idle time before the first byte (`%Ti`).
     pub idle: Duration,
-    /// The first byte of the request.
+    /// Time at which the first byte of the request arrived.
     pub first_byte: Instant,
-    /// The request head is complete.
+    /// Time at which the request head was complete.
     pub request: Option<Instant>,
-    /// Left the queue.
+    /// Time at which the request left the queue.
     pub dequeued: Option<Instant>,
-    /// The server's connection is there.
+    /// Time at which the server connection was established.
     pub connected: Option<Instant>,
-    /// The response head is complete.
+    /// Time at which the response head was complete.
     pub response: Option<Instant>,
 }
 
 impl Times {
-    /// An exchange that begins now.
+    /// Creates the timestamps for an exchange that starts at `now`.
     pub fn begin(now: Instant, wall: SystemTime) -> Self {
         Self {
             began_at: wall,
@@ -121,10 +127,10 @@ impl Times {
         }
     }
 
-    /// How long each stage has taken of an exchange that ends `now`.
+    /// Computes the duration of each stage for an exchange that ends at `now`.
     pub(crate) fn spent(&self, now: Instant) -> Spent {
         let stage = |from: Option<Instant>, to: Option<Instant>| match (from, to) {
-            // As most stages of most exchanges are.
+            // Fast path: most stages take no measurable time.
             (Some(from), Some(to)) if from == to => Stage::default(),
             (Some(from), Some(to)) => Stage::new(to.saturating_duration_since(from)),
             _ => Stage { is_reached: false, ..Stage::default() },
@@ -138,23 +144,23 @@ impl Times {
     }
 }
 
-/// Times that an exchange has spent in a queue, connecting, waiting for the response, and in all.
+/// Queue, connect, response and total time of an exchange.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spent([Stage; 4]);
 
-/// The time of one stage, as all who count it need it.
+/// Duration of one stage, precomputed in the forms that the counters need.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stage {
-    /// The exchange has come so far.
+    /// Whether the exchange reached this stage.
     pub(crate) is_reached: bool,
-    /// The histogram's bucket that the time falls into.
+    /// Index of the latency histogram bucket for this duration.
     pub(crate) bucket: usize,
     pub(crate) micros: u64,
     millis: u64,
 }
 
 impl Default for Stage {
-    /// A stage that took no time.
+    /// Returns a stage that was reached and took no time.
     fn default() -> Self {
         Self { is_reached: true, bucket: 0, micros: 0, millis: 0 }
     }
@@ -168,12 +174,12 @@ impl Stage {
 }
 
 impl Spent {
-    /// The stages in their order.
+    /// Returns the queue, connect, response and total stages, in that order.
     pub(crate) fn stages(&self) -> &[Stage; 4] {
         &self.0
     }
 
-    /// Feeds the sliding sums and the histograms; sums only where a server was reached.
+    /// Updates the latency histograms and, if a server was reached, the sliding sums.
     pub(crate) fn count(&self, counters: &ProxyCounters) {
         counters.latency.get_or_init(Box::default).add(self);
         if !self.0[1].is_reached {
@@ -190,9 +196,10 @@ impl Spent {
     }
 }
 
-/// What rules set for one exchange (`set-timeout`, `set-retries`); none: the proxy's own.
+/// Per-exchange overrides from `set-timeout` and `set-retries` rules. `None` selects the proxy's
+/// setting.
 #[derive(Clone, Copy, Debug, Default)]
-#[allow(missing_docs)] // each is the timeout of that name
+#[allow(missing_docs)] // each field overrides the timeout of the same name
 pub struct Limits {
     pub client: Option<Duration>,
     pub server: Option<Duration>,
@@ -200,22 +207,22 @@ pub struct Limits {
     pub connect: Option<Duration>,
     pub queue: Option<Duration>,
     pub tarpit: Option<Duration>,
-    /// Connection attempts after the first.
+    /// Maximum number of connection retries.
     pub retries: Option<u32>,
 }
 
-/// First character of the termination state (manual 8.5): who ended the exchange.
+/// First character of the termination state (manual 8.5): the event that ended the exchange.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Cause {
-    /// `-`: a normal end.
+    /// `-`: normal completion.
     #[default]
     Normal = b'-',
     /// `C`: the client aborted.
     Client = b'C',
-    /// `S`: the server aborted or refused.
+    /// `S`: the server aborted or refused the connection.
     Server = b'S',
-    /// `P`: the proxy refused.
+    /// `P`: the proxy blocked the request or response.
     Proxy = b'P',
     /// `L`: handled by the proxy itself.
     Local = b'L',
@@ -225,7 +232,7 @@ pub enum Cause {
     Internal = b'I',
     /// `D`: the server was marked down.
     Down = b'D',
-    /// `U`: sent to the backup's primary coming up.
+    /// `U`: killed on a backup server because an active server came up.
     Up = b'U',
     /// `K`: killed by an operator.
     Killed = b'K',
@@ -235,11 +242,11 @@ pub enum Cause {
     ServerTimeout = b's',
 }
 
-/// Second character of the termination state: in which phase.
+/// Second character of the termination state: the phase in which the exchange ended.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Phase {
-    /// `-`: after the end of the data.
+    /// `-`: the data transfer had completed.
     #[default]
     Done = b'-',
     /// `R`: waiting for a valid request.
@@ -261,13 +268,13 @@ pub enum Phase {
 /// The four characters of the termination state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Termination {
-    /// The side that ended it.
+    /// Event that ended the exchange.
     pub cause: Cause,
-    /// When.
+    /// Phase in which the exchange ended.
     pub phase: Phase,
     /// Persistence cookie of the request: `N I D V E O U -`.
     pub request_cookie: u8,
-    /// What was done to the cookie in the response: `N I P R U D -`.
+    /// Operation on the persistence cookie in the response: `N I P R U D -`.
     pub response_cookie: u8,
 }
 
@@ -277,18 +284,18 @@ impl Default for Termination {
     }
 }
 
-/// The address of a name that a rule has asked for.
+/// Pending DNS lookup started by a `do-resolve` rule.
 #[derive(Debug)]
 pub struct Lookup {
-    /// Where it goes.
+    /// Variable that receives the address.
     pub variable: VarKey,
-    /// The answer; it fails when there is none.
+    /// Receiver for the resolved address. Fails if the name does not resolve.
     pub address: oneshot::Receiver<IpAddr>,
 }
 
 impl Exchange {
-    /// Waits for the address that a rule has asked for, and sets its variable. Without an address the variable stays
-    /// as it is.
+    /// Waits for the pending `do-resolve` lookup and stores the address in its variable. A failed
+    /// lookup leaves the variable unchanged.
     pub async fn looked_up(&mut self) {
         let Some(lookup) = self.lookup.take() else { return };
         if let Ok(address) = lookup.address.await {
@@ -297,53 +304,54 @@ impl Exchange {
     }
 }
 
-/// What is known of the connection to the server.
+/// Information about the server connection, for sample fetches and logs.
 #[derive(Clone, Debug, Default)]
 pub struct ServerConnection {
-    /// The connection has carried an exchange before.
+    /// Whether the connection was used by an earlier exchange.
     pub reused: bool,
-    /// The round trip time in microseconds, where somebody asks for it (`bc_rtt`).
+    /// Round-trip time in microseconds. Only collected if the configuration uses it (`bc_rtt`).
     pub rtt: Option<u32>,
-    /// How much that varies, in microseconds.
+    /// Variance of the round-trip time, in microseconds.
     pub rtt_variance: Option<u32>,
-    /// The TLS session, where somebody asks for it (`ssl_bc`, `ssl_s_der`).
+    /// TLS session information. Only collected if the configuration uses it (`ssl_bc`,
+    /// `ssl_s_der`).
     pub tls: Option<Arc<Facts>>,
-    /// The streams and what was odd about it, where it carries HTTP/2.
+    /// HTTP/2 connection state, for stream and glitch counts. `None` for other protocols.
     pub shared: Option<h2::Shared>,
-    /// Why there is none.
+    /// Reason why the last connection attempt failed.
     pub unopened: Option<Arc<Unopened>>,
 }
 
 /// A request and its response in flight.
 #[derive(Debug)]
 pub struct Exchange {
-    /// The client's connection.
+    /// State of the client connection.
     pub session: Box<Session>,
-    /// The request. Its arena is kept between exchanges.
+    /// Request head. Its arena is reused between exchanges.
     pub request: Box<Request>,
-    /// The response; status 0 until there is one.
+    /// Response head. The status is 0 until a response exists.
     pub response: Box<Response>,
     /// Body bytes of the request that have been read already (`option http-buffer-request`, `req.body`).
     pub request_body: Vec<u8>,
-    /// The part of the response's body that rules have waited for.
+    /// Response body bytes that were buffered for rules.
     pub response_body: Vec<u8>,
-    /// The frontend.
+    /// Frontend that received the request.
     pub frontend: Arc<Frontend>,
     /// The backend, once chosen.
     pub backend: Option<Arc<Backend>>,
     /// The server, once chosen.
     pub server: Option<Arc<Server>>,
-    /// What answers in a server's place, as logs name it (`<STATS>`).
+    /// Name of the internal service that responds instead of a server, as logged (`<STATS>`).
     pub service: Option<&'static str>,
-    /// Variables of the scopes txn, req and res.
+    /// Variables of the `txn`, `req` and `res` scopes.
     pub vars: Box<Vars>,
-    /// What its own rules track; see [`Self::tracker`].
+    /// Stick counters tracked by this exchange's rules; see [`Self::tracker`].
     pub tracked: Tracked,
-    /// What a cache has to do with it.
+    /// Cache lookup and store state.
     pub caching: Option<Box<Caching>>,
-    /// What `filter opentelemetry` tells of it.
+    /// Trace state of `filter opentelemetry`.
     pub traces: Option<Box<Traces>>,
-    /// Keys under which tables will remember the server.
+    /// Stick-table keys under which the chosen server will be stored.
     pub sticky: Vec<(Arc<Table>, Key)>,
     /// Captured request headers by slot of the frontend (`capture request header`, `http-request capture`).
     pub request_captures: Vec<Option<Vec<u8>>>,
@@ -353,9 +361,9 @@ pub struct Exchange {
     pub request_cookie: Option<Vec<u8>>,
     /// Captured cookie of the response.
     pub response_cookie: Option<Vec<u8>>,
-    /// Moments.
+    /// Timestamps for the log timers.
     pub times: Times,
-    /// How it ended.
+    /// Termination state, as logged.
     pub termination: Termination,
     /// Bytes read from the client, head included (`%U`).
     pub bytes_in: u64,
@@ -363,56 +371,60 @@ pub struct Exchange {
     pub bytes_out: u64,
     /// Connection attempts after the first (`%rc`).
     pub retries: u32,
-    /// The last attempt went to another server (`+` before `%rc`).
+    /// Whether the last attempt was redispatched to another server (`+` before `%rc`).
     pub redispatched: bool,
-    /// Requests before it in the backend's queue (`%bq`) ...
+    /// Number of requests ahead of this one in the backend's queue (`%bq`).
     pub backend_queue: u32,
-    /// ... and in the server's (`%sq`).
+    /// Number of requests ahead of this one in the server's queue (`%sq`).
     pub server_queue: u32,
-    /// Level set by `http-request set-log-level`; `Some(None)`: silent.
+    /// Level set by `http-request set-log-level`. `Some(None)` means `silent`.
     pub log_level: Option<Option<u8>>,
-    /// `http-request disable-l7-retry`: what `retry-on` allows is forbidden for this one.
+    /// Set by `http-request disable-l7-retry`, which overrides `retry-on` for this request.
     pub retry_forbidden: bool,
-    /// Limits that rules have set.
+    /// Timeout and retry overrides set by rules.
     pub limits: Limits,
-    /// A unique id once made (`unique-id-format`); see [`crate::log::unique_id`].
+    /// Lazily generated unique ID (`unique-id-format`); see [`crate::log::unique_id`].
     pub unique_id: OnceLock<Vec<u8>>,
-    /// Addresses of the connection to the server, this side's first (`%bi`, `bc_dst`), where somebody asks for them.
+    /// Local and remote address of the server connection (`%bi`, `bc_dst`). Only collected if the
+    /// configuration uses them.
     pub server_ends: (Option<SocketAddr>, Option<SocketAddr>),
-    /// What is known of that connection.
+    /// Information about the server connection.
     pub server_connection: ServerConnection,
-    /// How early its turn comes in queues.
+    /// Priority in backend and server queues.
     pub priority: Priority,
-    /// An address that a rule waits for (`do-resolve`).
+    /// Pending DNS lookup of a `do-resolve` rule.
     pub lookup: Option<Box<Lookup>>,
-    /// Source address set by `http-request set-src`; else the session's.
+    /// Source address set by `http-request set-src`. Overrides the session's.
     pub src_override: Option<SocketAddr>,
-    /// Destination set by `http-request set-dst`; else the session's.
+    /// Destination address set by `http-request set-dst`. Overrides the session's.
     pub dst_override: Option<SocketAddr>,
-    /// Bytes that rules may look at before they are passed on; none in `mode http`.
+    /// Buffered payload that content rules may inspect before it is forwarded. `None` in
+    /// `mode http`.
     pub peeked: Option<Box<Peeked>>,
-    /// Whether the connection to the server was ended from outside.
+    /// Records whether a server state change killed the server connection.
     pub severed: Option<Arc<Severed>>,
-    /// What rules want the client's packets to be marked with, until that is done.
+    /// Packet marking that rules requested for the client connection and that is not applied yet.
     pub marking: Marking,
-    /// What rules want packets to the server to be marked with.
+    /// Packet marking that rules requested for the server connection.
     pub server_marking: Marking,
-    /// How long rules may make the request's head.
+    /// Size limit for rewrites of the request head.
     pub request_room: Room,
-    /// How long they may make the response's.
+    /// Size limit for rewrites of the response head.
     pub response_room: Room,
-    /// Rules that find no room are passed over (`strict-mode off`), until the ruleset ends.
+    /// Whether rewrites that exceed the size limit are skipped (`strict-mode off`). Lasts until the
+    /// end of the ruleset.
     pub lenient: bool,
     /// The last rule that ended a ruleset (`last_rule_file`).
     pub last_rule: Option<RulePlace>,
-    /// The random number of this exchange (`%rt` is [`Self::number`]).
+    /// Request counter value of this exchange (`%rt`).
     pub number: u32,
-    /// A page of another status that stands for an error: both statuses, the error's in the upper half; 0: none.
+    /// Set if an error page has a different status from its error: the error's status in the upper
+    /// 16 bits, the page's in the lower. Otherwise 0.
     pub stand_in: AtomicU32,
 }
 
 impl Exchange {
-    /// An exchange of which nothing has been read yet.
+    /// Creates an exchange with an empty request and response.
     pub fn new(session: Box<Session>, frontend: Arc<Frontend>, times: Times) -> Self {
         Self {
             session,
@@ -464,7 +476,7 @@ impl Exchange {
         }
     }
 
-    /// Counts a look-up in a cache.
+    /// Counts a cache lookup, and a hit if `found`, in the frontend and backend.
     pub(crate) fn count_lookup(&self, found: bool) {
         let count = |counters: &ProxyCounters| {
             counters.cache_lookups.inc();
@@ -478,7 +490,7 @@ impl Exchange {
         }
     }
 
-    /// What operators see of it on the roll of its thread, before a backend is chosen.
+    /// Builds the session table entry for this exchange, before a backend is chosen.
     #[inline]
     pub fn row(&self, generation: u64) -> Row {
         let (session, times) = (&self.session, &self.times);
@@ -493,7 +505,8 @@ impl Exchange {
         }
     }
 
-    /// Goes on with a backend. What rules of another proxy have set for the way to servers ends there.
+    /// Assigns the backend. If it is a different proxy from the frontend, server-side overrides set
+    /// by rules are reset.
     pub fn enter(&mut self, backend: Arc<Backend>) {
         if backend.name != self.frontend.name {
             self.limits =
@@ -502,7 +515,8 @@ impl Exchange {
         self.backend = Some(backend);
     }
 
-    /// The response's status as logs and statistics have it: an error keeps its own behind any `errorfile`.
+    /// Returns the status for logs and statistics. An error keeps its status even if its
+    /// `errorfile` has another.
     #[inline]
     pub fn status(&self) -> u16 {
         let stand_in = self.stand_in.load(Relaxed);
@@ -512,50 +526,52 @@ impl Exchange {
         self.response.status
     }
 
-    /// The exchange is a session of bytes, or what came was no request.
+    /// Returns whether this is a TCP session, or the received data was not an HTTP request.
     pub(crate) fn has_no_request(&self) -> bool {
         self.peeked.is_some()
     }
 
-    /// Notes that a page with status `page` is the answer for `error`.
+    /// Records that a page with status `page` was sent for the status `error`.
     pub(crate) fn stands_in(&self, page: u16, error: u16) {
         let both = if page == error { 0 } else { u32::from(error) << 16 | u32::from(page) };
         self.stand_in.store(both, Relaxed);
     }
 
-    /// `timeout client`, as rules may have set it.
+    /// Returns `timeout client`, or its override by a rule.
     pub fn client_timeout(&self) -> Option<Duration> {
         self.limits.client.or(self.frontend.timeouts.client)
     }
 
-    /// `timeout server` of the backend, as rules may have set it.
+    /// Returns the backend's `timeout server`, or its override by a rule.
     pub fn server_timeout(&self, backend: &Backend) -> Option<Duration> {
         self.limits.server.or(backend.timeouts.server)
     }
 
-    /// `timeout tunnel` of the backend, as rules may have set it.
+    /// Returns the backend's `timeout tunnel`, or its override by a rule.
     pub fn tunnel_timeout(&self, backend: &Backend) -> Option<Duration> {
         self.limits.tunnel.or(backend.timeouts.tunnel)
     }
 
-    /// `timeout connect` of the backend, as rules may have set it.
+    /// Returns the backend's `timeout connect`, or its override by a rule.
     pub fn connect_timeout(&self, backend: &Backend) -> Option<Duration> {
         self.limits.connect.or(backend.timeouts.connect)
     }
 
-    /// `timeout queue` of the backend, as rules may have set it; without one, `timeout connect`.
+    /// Returns the backend's `timeout queue`, or its override by a rule. Falls back to
+    /// `timeout connect`.
     pub fn queue_timeout(&self, backend: &Backend) -> Option<Duration> {
         self.limits.queue.or(backend.timeouts.queue).or_else(|| self.connect_timeout(backend))
     }
 
-    /// `timeout tarpit` of the frontend, as rules may have set it; without one, `timeout connect`.
+    /// Returns `timeout tarpit` of the backend if one is chosen, else of the frontend, or its
+    /// override by a rule. Falls back to `timeout connect`.
     pub fn tarpit_timeout(&self) -> Option<Duration> {
         let backend = self.backend.as_ref().map(|backend| &backend.timeouts);
         let timeouts = backend.unwrap_or(&self.frontend.timeouts);
         self.limits.tarpit.or(timeouts.tarpit).or(timeouts.connect)
     }
 
-    /// A rule of that place has ended its ruleset.
+    /// Records the location of the rule that terminated a ruleset, if any.
     #[inline]
     pub fn ended_by(&mut self, rule: Option<&RulePlace>) {
         if rule.is_some() {
@@ -563,17 +579,18 @@ impl Exchange {
         }
     }
 
-    /// Why it ended on the server's account: by itself, or from outside.
+    /// Returns the termination cause for a server-side abort: `D` or `U` if a server state change
+    /// killed the connection, otherwise `S`.
     pub fn by_server(&self) -> Cause {
         self.severed.as_ref().and_then(|severed| severed.cause()).unwrap_or(Cause::Server)
     }
 
-    /// The client's address, as rules may have set it.
+    /// Returns the client address, including any override by a rule.
     pub fn src(&self) -> Option<SocketAddr> {
         self.src_override.or(self.session.src)
     }
 
-    /// The address that the client reached, as rules may have set it.
+    /// Returns the destination address, including any override by a rule.
     pub fn dst(&self) -> Option<SocketAddr> {
         self.dst_override.or(self.session.dst)
     }

@@ -1,5 +1,5 @@
-//! A program that embeds the engine as lb-core 0.1 offered it: a configuration is parsed, compiled and run. Every path
-//! here is one that such programs use, so none of them may go.
+//! Embeds the engine through lb-core 0.1's public API: parses, compiles and runs a configuration.
+//! External programs use every path here, so none may be removed.
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test ends at what goes wrong")]
 
 use haproxy_cfg_parser::model::Config;
@@ -45,7 +45,7 @@ fn plan(text: &str) -> Plan {
     compile(&Arc::new(config), &options).expect("the configuration is good").0
 }
 
-/// An address of this machine that nobody listens on.
+/// Returns an unused loopback address.
 fn free() -> SocketAddr {
     lb_harness::loopback::free_port().unwrap()
 }

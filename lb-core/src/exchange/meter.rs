@@ -9,7 +9,7 @@ use crate::table::Event;
 pub(crate) struct Meter {
     bytes_in: u64,
     bytes_out: u64,
-    /// Total of both directions up to which [`Self::update`] has nothing to do.
+    /// Sum of both directions' byte counts up to which [`Self::update`] does nothing.
     threshold: u64,
 }
 
@@ -42,7 +42,7 @@ impl Meter {
         (bytes_in.saturating_sub(self.bytes_in), bytes_out.saturating_sub(self.bytes_out))
     }
 
-    /// Adds what is uncounted to the statistics and to the tracked stick-table entries.
+    /// Adds the uncounted bytes to the statistics and to the tracked stick-table entries.
     #[inline(never)]
     pub(crate) fn flush(&mut self, exchange: &Exchange, bytes_in: u64, bytes_out: u64) {
         let (bytes_in, bytes_out) = self.uncounted(bytes_in, bytes_out);

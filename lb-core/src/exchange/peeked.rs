@@ -1,4 +1,4 @@
-//! Bytes that rules may look at before they are passed on.
+//! Buffered payload that content rules may inspect before it is forwarded.
 
 use crate::http::Request;
 use crate::http::h1::{Connection, Parsed, parse_request};
@@ -6,35 +6,36 @@ use crate::http::h2::PREFACE;
 use crate::net::Buffer;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// The start of both streams of a session, as far as it was received and not passed on.
+/// Initial bytes of both directions of a TCP session that were received but not forwarded yet.
 ///
-/// A fetch that finds too little says so by [`Self::unsettle`]; the rule that asked then waits for more, as long as
-/// more can come.
+/// A sample fetch that needs more data calls [`Self::unsettle`]. Its rule then waits, provided that
+/// more data can arrive.
 #[derive(Debug)]
 pub struct Peeked {
-    /// From the client.
+    /// Bytes received from the client.
     pub request: Buffer,
-    /// From the server.
+    /// Bytes received from the server.
     pub response: Buffer,
-    /// No more will come before the verdict: the time is over, the side has ended, or the buffer is full.
+    /// Whether this is the final evaluation: the inspect delay has expired, the peer has closed, or
+    /// the buffer is full.
     pub last: bool,
-    /// What the client's bytes are as HTTP.
+    /// Result of parsing the client's bytes as HTTP.
     http: Http,
     unsettled: AtomicBool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Http {
-    /// Not known yet: too few bytes.
+    /// Too few bytes to decide.
     Open,
-    /// The exchange's request holds the head.
+    /// An HTTP request, whose head is stored in the exchange.
     Request,
-    /// No HTTP.
+    /// Not HTTP.
     Other,
 }
 
 impl Peeked {
-    /// Nothing received yet; the client's bytes go into `request`.
+    /// Creates the inspection state, with `request` as the buffer for the client's bytes.
     pub fn new(request: Buffer) -> Self {
         Self {
             request,
@@ -45,16 +46,16 @@ impl Peeked {
         }
     }
 
-    /// Says that an answer may change with more bytes.
+    /// Records that a sample may change once more bytes arrive.
     pub fn unsettle(&self) {
         if !self.last {
             self.unsettled.store(true, Ordering::Relaxed);
         }
     }
 
-    /// Whether anything said so since the last call.
+    /// Returns whether `unsettle` requested more data since the last call, and clears the flag.
     pub fn take_unsettled(&self) -> bool {
-        // Not a swap: only this session's task writes, and most rules ask for nothing that can change.
+        // Avoid an atomic swap: only this session's task writes the flag, and it is usually clear.
         let unsettled = self.unsettled.load(Ordering::Relaxed);
         if unsettled {
             self.unsettled.store(false, Ordering::Relaxed);
@@ -62,14 +63,14 @@ impl Peeked {
         unsettled
     }
 
-    /// Reads the client's bytes as the head of an HTTP request, if they are one.
+    /// Tries to parse the client's bytes as an HTTP request head into `request`.
     pub fn read_http(&mut self, max_headers: usize, request: &mut Request) {
         if self.http != Http::Open {
             return;
         }
         request.clear();
         if self.request.filled().starts_with(PREFACE) {
-            // HTTP/2 begins with a line that HTTP/1 can read.
+            // The first line of the HTTP/2 preface is a valid HTTP/1 request line.
             request.set_method(b"PRI");
             request.set_target(b"*");
             self.http = Http::Request;
@@ -89,7 +90,8 @@ impl Peeked {
         }
     }
 
-    /// Whether the exchange's request holds an HTTP head; where that is open yet, unsettles.
+    /// Returns whether the client's bytes parsed as an HTTP request head. Requests more data if
+    /// that is still undecided.
     pub fn is_http(&self) -> bool {
         if self.http == Http::Open {
             self.unsettle();

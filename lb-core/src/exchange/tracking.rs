@@ -1,19 +1,20 @@
-//! Stick counters of an exchange: those that its rules track, and behind them those of its connection.
+//! Stick counters of an exchange: those tracked by its own rules, with the connection's as
+//! fallback.
 
 use super::{Exchange, Session};
 use crate::table::{Event, Tracked, Tracker};
 use std::sync::Arc;
 
 impl Session {
-    /// Has a counter track something until the connection ends.
+    /// Assigns `tracker` to stick counter `number` until the connection ends.
     pub(crate) fn track(&mut self, number: usize, tracker: Tracker) {
-        // Nobody shares the counters as long as rules of the connection run.
+        // The `Arc` is not shared yet while connection and session rules run.
         if let Some(tracked) = Arc::get_mut(self.tracked.get_or_insert_default()) {
             tracked.set(number, tracker);
         }
     }
 
-    /// Counts events for all that the connection tracks.
+    /// Counts `events` in every entry that the connection tracks.
     pub(crate) fn count_tracked(&self, events: &[(Event, u64)]) {
         let Some(tracked) = &self.tracked else { return };
         (0..tracked.len()).filter_map(|number| tracked.get(number)).for_each(|tracker| tracker.count(events));
@@ -21,14 +22,14 @@ impl Session {
 }
 
 impl Exchange {
-    /// What the counter of a number tracks.
+    /// Returns the tracker of stick counter `number`, from the exchange or else the session.
     #[inline]
     pub fn tracker(&self, number: usize) -> Option<&Tracker> {
         let of_session = || self.session.tracked.as_ref()?.get(number);
         self.tracked.get(number).or_else(of_session)
     }
 
-    /// Counts events for all that is tracked.
+    /// Counts `events` in every tracked entry.
     #[inline]
     pub(crate) fn count_tracked(&self, events: &[(Event, u64)]) {
         if !self.tracked.is_empty() || self.session.tracked.is_some() {
@@ -36,7 +37,7 @@ impl Exchange {
         }
     }
 
-    /// Counts the response's status, where it is a fault.
+    /// Counts the response in every tracked entry if its status is an error or a failure.
     #[inline]
     pub(crate) fn count_fault(&self) {
         if (!self.tracked.is_empty() || self.session.tracked.is_some())
@@ -52,7 +53,7 @@ impl Exchange {
         numbers.filter_map(|number| self.tracker(number)).for_each(|tracker| tracker.count(events));
     }
 
-    /// What a response with that status counts as, by `http-err-codes` and `http-fail-codes`.
+    /// Classifies `status` according to `http-err-codes` and `http-fail-codes`.
     pub(crate) fn fault_of(&self, status: u16) -> Option<Event> {
         let codes = &self.frontend.status_codes;
         match () {

@@ -1,44 +1,46 @@
-//! The grammar of `Forwarded` (RFC 7239, section 4 and 6), as HAProxy reads it: one element, each parameter once, in lower case.
+//! Parser for `Forwarded` (RFC 7239, sections 4 and 6). Like HAProxy, it accepts a single element
+//! with each parameter at most once and in lower case.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// A node, as `Forwarded` names it.
+/// A node name in a `Forwarded` header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Name<'a> {
-    /// An address.
+    /// An IPv4 or IPv6 address.
     Ip(IpAddr),
-    /// `unknown`.
+    /// The `unknown` identifier.
     Unknown,
-    /// A made-up name: `_` and more.
+    /// An obfuscated identifier, starting with `_`.
     Hidden(&'a [u8]),
 }
 
 /// The port of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Port<'a> {
-    /// A number; never 0.
+    /// A port number, never 0.
     Number(u16),
-    /// A made-up one: `_` and more.
+    /// An obfuscated port, starting with `_`.
     Hidden(&'a [u8]),
 }
 
-/// What a header says, each as written and without quotes.
+/// Raw parameter values of a `Forwarded` element, without quotes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Element<'a> {
-    /// `proto`.
+    /// The `proto` parameter.
     pub proto: Option<&'a [u8]>,
-    /// `host`.
+    /// The `host` parameter.
     pub host: Option<&'a [u8]>,
-    /// `for`.
+    /// The `for` parameter.
     pub client: Option<&'a [u8]>,
-    /// `by`.
+    /// The `by` parameter.
     pub proxy: Option<&'a [u8]>,
 }
 
-/// Reads a value: the value, and the text behind it.
+/// Parser that returns a value and the remaining input.
 type Reader = fn(&[u8]) -> Option<(&[u8], &[u8])>;
 
-/// Reads a header; none: it is malformed. What follows the fourth parameter is not looked at.
+/// Parses a header value. Returns `None` if it is malformed. Input after the fourth parameter is
+/// ignored.
 pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
     let mut found = Element::default();
     loop {
@@ -65,7 +67,8 @@ pub fn element(mut text: &[u8]) -> Option<Element<'_>> {
     }
 }
 
-/// A node at the start of a text, and what follows it. A colon behind its name asks for a port.
+/// Parses a node and returns it with the remaining input. A colon after the name must be followed
+/// by a port.
 pub fn node(text: &[u8]) -> Option<(Name<'_>, Option<Port<'_>>, &[u8])> {
     let (name, rest) = node_name(text)?;
     let Some(port) = rest.strip_prefix(b":") else { return Some((name, None, rest)) };
@@ -73,7 +76,7 @@ pub fn node(text: &[u8]) -> Option<(Name<'_>, Option<Port<'_>>, &[u8])> {
     Some((name, Some(port), rest))
 }
 
-/// Reads a node's name without a port.
+/// Parses a node name without a port and returns it with the remaining input.
 pub fn node_name(text: &[u8]) -> Option<(Name<'_>, &[u8])> {
     if text.first() == Some(&b'[') {
         let (address, rest) = in_brackets(text)?;
@@ -90,7 +93,7 @@ pub fn node_name(text: &[u8]) -> Option<(Name<'_>, &[u8])> {
     Some((Name::Ip(address.into()), rest))
 }
 
-/// A port at the start of a text, and what follows it.
+/// Parses a node port and returns it with the remaining input.
 pub fn node_port(text: &[u8]) -> Option<(Port<'_>, &[u8])> {
     if let Some((name, rest)) = hidden(text) {
         return Some((Port::Hidden(name), rest));
@@ -99,17 +102,18 @@ pub fn node_port(text: &[u8]) -> Option<(Port<'_>, &[u8])> {
     Some((Port::Number(port), rest))
 }
 
-/// True for a host with or without a port. HAProxy 3.2 takes letters, digits and dots for names, and no hyphen.
+/// Returns whether `text` is a host with an optional port. Like HAProxy 3.2, accepts letters,
+/// digits and dots in names, but no hyphen.
 pub fn is_host(text: &[u8]) -> bool {
     host(text).is_some_and(|(_, rest)| rest.is_empty())
 }
 
-/// True for a byte of a made-up name.
+/// Returns whether `byte` is allowed in an obfuscated identifier.
 pub fn is_hidden(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-')
 }
 
-/// What is so at the start of a text, and the rest.
+/// Splits `text` after the longest prefix whose bytes match `is_part`.
 fn run(text: &[u8], is_part: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     let end = text.iter().position(|byte| !is_part(*byte)).unwrap_or(text.len());
     text.split_at(end)
@@ -120,7 +124,7 @@ fn hidden(text: &[u8]) -> Option<(&[u8], &[u8])> {
     (name.len() > 1 && name.first() == Some(&b'_')).then_some((name, rest))
 }
 
-/// A number from 1 to 65535; zeros may stand before it.
+/// Parses a number from 1 to 65535, allowing leading zeros.
 fn number(text: &[u8]) -> Option<(u16, &[u8])> {
     let (digits, rest) = run(text, |byte| byte.is_ascii_digit());
     let value = digits
@@ -129,14 +133,15 @@ fn number(text: &[u8]) -> Option<(u16, &[u8])> {
     (value > 0).then_some((value, rest))
 }
 
-/// `[IPv6]`, in hexadecimal alone.
+/// Parses `[IPv6]`. An embedded dotted IPv4 address is not accepted.
 fn in_brackets(text: &[u8]) -> Option<(Ipv6Addr, &[u8])> {
     let (inside, rest) = run(text.strip_prefix(b"[")?, |byte| byte.is_ascii_hexdigit() || byte == b':');
     let address = std::str::from_utf8(inside).ok()?.parse().ok()?;
     Some((address, rest.strip_prefix(b"]")?))
 }
 
-/// A value in quotes or without; both readers give what follows it.
+/// Parses a quoted or unquoted value. `plain` and `quoted` return the input that remains after the
+/// value.
 fn value_of(
     text: &[u8],
     plain: fn(&[u8]) -> Option<&[u8]>,
@@ -162,7 +167,7 @@ fn quoted_node(text: &[u8]) -> Option<&[u8]> {
     node(text).map(|(_, _, rest)| rest)
 }
 
-/// Colons and brackets ask for quotes.
+/// Parses an unquoted node, which cannot be an IPv6 address or have a port.
 fn plain_node(text: &[u8]) -> Option<&[u8]> {
     match node(text)? {
         (Name::Ip(IpAddr::V6(_)), ..) | (_, Some(_), _) => None,
@@ -170,7 +175,7 @@ fn plain_node(text: &[u8]) -> Option<&[u8]> {
     }
 }
 
-/// Whether a host has colons, and what follows it.
+/// Parses a host. Returns whether it contains a colon, and the remaining input.
 fn host(text: &[u8]) -> Option<(bool, &[u8])> {
     let (v6, rest) = match in_brackets(text) {
         Some((_, rest)) => (true, rest),

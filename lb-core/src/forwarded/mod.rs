@@ -1,4 +1,4 @@
-//! The `Forwarded` header (RFC 7239): what `option forwarded` adds for servers, and how received ones are read.
+//! The `Forwarded` header (RFC 7239): generation for `option forwarded`, and parsing.
 
 pub mod grammar;
 #[cfg(test)]
@@ -13,7 +13,7 @@ use haproxy_cfg_parser::model::{self, ForwardedValue};
 use std::io::Write as _;
 use std::net::{IpAddr, SocketAddr};
 
-/// `option forwarded`, prepared.
+/// A compiled `option forwarded`.
 #[derive(Debug)]
 pub struct Forwarded {
     proto: bool,
@@ -22,12 +22,12 @@ pub struct Forwarded {
     client: Option<Node>,
 }
 
-/// Where a value comes from.
+/// Source of a parameter's value.
 #[derive(Debug)]
 enum Value {
-    /// The exchange itself.
+    /// The default value, taken from the request or connection.
     Own,
-    /// An expression.
+    /// A sample expression.
     Expr(Expr),
 }
 
@@ -38,7 +38,7 @@ struct Node {
 }
 
 impl Forwarded {
-    /// Compiles the option; on errors, records them and gives none.
+    /// Compiles the option. On error, records a diagnostic in `context` and returns `None`.
     pub fn compile(option: &model::Forwarded, context: &mut Context<'_>) -> Option<Self> {
         let mut value = |value: &Option<ForwardedValue>| match value {
             None => Some(None),
@@ -62,7 +62,7 @@ impl Forwarded {
     /// Writes the header's value for a request.
     pub fn write(&self, exchange: &Exchange, out: &mut Vec<u8>) {
         if self.proto {
-            // No client comes over TLS.
+            // Always `http`, even if the client connected over TLS.
             out.extend_from_slice(b"proto=http");
         }
         if let Some(host) = &self.host {
@@ -95,13 +95,13 @@ fn begin(out: &mut Vec<u8>, name: &[u8]) {
     out.extend_from_slice(name);
 }
 
-/// The value of an expression as text; empty without one.
+/// Evaluates `expr` as text. Empty if it yields no sample.
 fn text(expr: &Expr, exchange: &Exchange) -> Vec<u8> {
     expr.eval(exchange).map(|sample| sample.into_bytes().into_owned()).unwrap_or_default()
 }
 
 impl Node {
-    /// Writes the node, in quotes where it has colons or may have.
+    /// Writes the node, quoted if it is an IPv6 address or may have a port.
     fn write(&self, exchange: &Exchange, end: Option<SocketAddr>, out: &mut Vec<u8>) {
         let start = out.len();
         out.push(b'"');
@@ -125,7 +125,8 @@ impl Node {
     }
 }
 
-/// A node's name: an address, what is one already, a made-up one of other text, else `unknown`.
+/// Writes a node name: an address or valid name unchanged, other text as an obfuscated identifier
+/// if possible, otherwise `unknown`.
 fn write_name(sample: Option<Sample<'_>>, out: &mut Vec<u8>) {
     let text = match sample {
         Some(Sample::Ip(address)) => return write_address(address, out),
@@ -148,7 +149,7 @@ fn write_port(text: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// Writes an address as a node's name.
+/// Writes an address as a node name, with brackets for IPv6.
 pub fn write_address(address: IpAddr, out: &mut Vec<u8>) {
     // Writing to a vector cannot fail.
     let _ = match address {
@@ -157,7 +158,8 @@ pub fn write_address(address: IpAddr, out: &mut Vec<u8>) {
     };
 }
 
-/// Writes text as a made-up name; false: it has other characters, or none.
+/// Writes `text` as an obfuscated identifier. Returns `false` if it is empty or has invalid
+/// characters.
 pub fn write_hidden(text: &[u8], out: &mut Vec<u8>) -> bool {
     let fits = !text.is_empty() && text.iter().all(|byte| is_hidden(*byte));
     if fits {

@@ -1,4 +1,4 @@
-//! Headers that are read and written, against what haproxy made of the same.
+//! Compares parsing and generation of `Forwarded` with recorded HAProxy results.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use crate::rule::Verdict;
@@ -37,7 +37,7 @@ fn headers_are_written_as_haproxy_writes_them() {
         ("", "", "proto=http;for=127.0.0.1"),
         ("host", "", "host=\"\""),
         ("host", "host: e.x:80", "host=\"e.x:80\""),
-        // HAProxy 3.2 takes no hyphen for a part of a name.
+        // HAProxy 3.2 rejects hyphens in host names.
         ("host", "host: my-site.com", "host=\"\""),
         ("by", "", "by=127.0.0.1"),
         ("for for_port by by_port", "", "by=\"127.0.0.1:80\";for=\"127.0.0.1:1234\""),

@@ -1,23 +1,23 @@
-//! Header names as old programs want them (manual 3.1 "h1-case-adjust").
+//! Case adjustment of header names for legacy HTTP/1 peers (manual 3.1 "h1-case-adjust").
 
 use std::collections::HashMap;
 
-/// Names by their lower-case form.
+/// Map from lower-case header names to their configured spelling.
 #[derive(Debug, Default)]
 pub struct Cases(HashMap<Box<[u8]>, Box<[u8]>>);
 
 impl Cases {
-    /// From names as they are wanted.
+    /// Builds the map from names in their desired spelling.
     pub fn new<'n>(names: impl Iterator<Item = &'n [u8]>) -> Self {
         Self(names.map(|name| (name.to_ascii_lowercase().into(), name.into())).collect())
     }
 
-    /// There are none.
+    /// Returns whether no adjustments are configured.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Changes the names in a written head, whose first line is none.
+    /// Adjusts the header names in a serialised head, skipping the start line.
     pub(crate) fn apply(&self, head: &mut [u8]) {
         let mut at = next_line(head, 0);
         while let Some(line) =

@@ -1,4 +1,5 @@
-//! A client's connection: small while it is idle, and a boxed exchange while a request runs.
+//! Task of an HTTP client connection. It stays small while idle and boxes the exchange while a
+//! request runs.
 
 use super::exchange::{After, Wake, serve};
 use super::h2::PREFACE;
@@ -26,46 +27,47 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// A client's connection between and during exchanges.
+/// State of a client connection, kept across exchanges.
 pub(crate) struct Client {
     pub(super) link: Link,
     pub(super) deadline: Deadline,
-    /// Lent to the running exchange.
+    /// Moved into the running exchange and back.
     pub(super) session: Option<Box<Session>>,
     pub(super) plan: Arc<Plan>,
-    /// Servers' connections that only this client may use.
+    /// Server connections that only this client may use.
     pub(super) private: Option<Privates>,
-    /// On a stream: what the head of its request, which is in the exchange's memory, says of its connection; none within: the
-    /// client is to be answered with 400.
+    /// Set for an HTTP/2 stream, whose request head is already in the exchange's buffers: the
+    /// connection options from that head, or `Some(None)` if the client must get a 400.
     pub(super) opened: Option<Option<h1::Connection>>,
-    /// What has come before its first exchange; boxed, for few connections have it.
+    /// Data received before the first exchange. Boxed because few connections have any.
     pub(super) received: Option<Box<Received>>,
-    /// The connection came as a TCP session; its frontend's mode is TCP.
+    /// Whether the connection was upgraded from a `mode tcp` frontend.
     pub(super) was_tcp: bool,
-    /// Idle connections stay open while the process drains, by the frontend of the last exchange; none: the frontend is to be asked.
+    /// Whether the connection stays open while idle during a drain, cached from the last exchange's
+    /// frontend. `None` requires a new lookup.
     pub(super) stays: Option<bool>,
-    /// Has the task woken at every change of phase.
+    /// Registration that wakes the task on every change of the process phase.
     pub(super) woken: Woken,
-    /// When the last exchange ended, or the connection was accepted.
+    /// Time at which the last exchange ended, or the connection was accepted.
     pub(super) idle_since: Instant,
 }
 
 /// Bytes of a connection that were read before its first exchange.
 pub(super) struct Received {
     pub(super) bytes: Buffer,
-    /// State that content rules have set by then.
+    /// State already set by content rules.
     prelude: Option<Prelude>,
 }
 
 impl Received {
-    /// The state of the TCP session that the first exchange goes on with.
+    /// Returns the TCP session state that the first exchange inherits.
     #[cold]
     pub(super) fn into_prelude(self) -> Option<Prelude> {
         self.prelude
     }
 }
 
-/// State that content rules of a TCP session leave to its first HTTP exchange.
+/// State that the content rules of a TCP session pass to its first HTTP exchange.
 pub(crate) struct Prelude {
     vars: Box<Vars>,
     tracked: Tracked,
@@ -77,7 +79,7 @@ pub(crate) struct Prelude {
 }
 
 impl Prelude {
-    /// Takes the session out of the exchange as well.
+    /// Splits `exchange` into its session and the state to inherit.
     pub(crate) fn of(exchange: Exchange) -> (Box<Session>, Self) {
         let prelude = Self {
             vars: exchange.vars,
@@ -105,11 +107,11 @@ impl Prelude {
 
 /// Starts the task of an accepted connection.
 pub fn spawn(arrival: Arrival) {
-    // A task keeps its arguments' place to its end.
+    // Boxed because a task reserves space for its arguments for its whole lifetime.
     tokio::spawn(run(Box::new(arrival)));
 }
 
-/// Serves an accepted connection to its end.
+/// Serves an accepted connection until it closes.
 pub(crate) async fn run(arrival: Box<Arrival>) {
     let woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
     let Some(arrival) = enter(arrival).await else { return };
@@ -119,7 +121,8 @@ pub(crate) async fn run(arrival: Box<Arrival>) {
 }
 
 impl Client {
-    /// A connection of which `received` has been read, if it was a TCP session before.
+    /// Creates the client state. `received` holds the bytes already read if the connection started
+    /// as a TCP session.
     pub(crate) fn of(
         io: Io,
         deadline: Deadline,
@@ -146,7 +149,7 @@ impl Client {
         }
     }
 
-    /// Begins to wait for the next request, as long as the frontend of the last one lets it.
+    /// Starts the keep-alive timeout of `frontend`, which handled the last request.
     #[inline]
     pub(super) fn rest(&mut self, frontend: &Frontend) {
         self.idle_since = clock::now();
@@ -154,7 +157,7 @@ impl Client {
         self.stays = Some(frontend.keeps_idle);
     }
 
-    /// The same with what rules have made of it.
+    /// Attaches the state set by TCP content rules, for the first exchange to inherit.
     pub(crate) fn after(mut self, prelude: Prelude) -> Self {
         if let Some(received) = &mut self.received {
             received.prelude = Some(prelude);
@@ -162,11 +165,11 @@ impl Client {
         self
     }
 
-    /// Serves requests until the connection ends, or the time within which it may be served.
-    // No `async fn`, which would keep the client twice.
+    /// Serves requests until the connection closes or the VIP lease term ends.
+    // Not an `async fn`, whose future would store the client twice.
     pub(crate) fn serve(self, tenure: Option<Tenure>) -> impl Future<Output = ()> + Send {
         let mut client = self;
-        // Few addresses have one.
+        // Boxed because only connections to a VIP have a lease term.
         let tenure = tenure.map(Box::new);
         async move {
             if let Some(attachment) = client.session.as_mut().and_then(|session| session.attached.take()) {
@@ -185,7 +188,8 @@ impl Client {
                     }
                     None => {
                         if tenure.as_deref().is_some_and(Tenure::is_over) {
-                            // What was said so far must not look like all of it.
+                            // Reset the connection so that a truncated response does not appear
+                            // complete.
                             client.link.reset_on_close();
                         }
                         return;
@@ -195,7 +199,7 @@ impl Client {
         }
     }
 
-    /// Has the connection be one to the server that the client is. Without HTTP/2 it cannot, and ends.
+    /// Turns this connection into a reverse HTTP server connection. Closes it if it is not HTTP/2.
     #[cold]
     fn attach(self, attachment: Attachment, tenure: Option<Tenure>) {
         let is_multiplexed = self.is_multiplexed();
@@ -204,14 +208,14 @@ impl Client {
             return;
         }
         let patience = Listener::look(&mut session.listener, |frontend| frontend.timeouts.client).flatten();
-        // A task of its own: nobody counts it among clients any more.
+        // Spawn a separate task so that the connection is no longer counted as a client.
         tokio::spawn(async move {
             let received = received.as_ref().map_or(&b""[..], |received| received.bytes.filled());
             reversed::serve(io, received, attachment, (patience, tenure)).await;
         });
     }
 
-    /// The connection carries HTTP/2: its `bind` line says so, or the client has chosen it for TLS.
+    /// Returns whether the connection uses HTTP/2, as selected by a rule, the `bind` line or ALPN.
     fn is_multiplexed(&self) -> bool {
         self.session.as_ref().is_some_and(|session| {
             let chosen = session.tls.as_ref().and_then(|tls| tls.alpn.as_deref());
@@ -219,7 +223,7 @@ impl Client {
         })
     }
 
-    /// A client may begin with HTTP/2 in clear text.
+    /// Returns whether the client may start cleartext HTTP/2 with prior knowledge.
     fn may_turn(&self) -> bool {
         self.session.as_ref().is_some_and(|session| {
             let may = |frontend: &Frontend| frontend.turns_to_h2;
@@ -229,16 +233,16 @@ impl Client {
         })
     }
 
-    /// What has come may be the beginning of HTTP/2 in clear text.
+    /// Returns whether `received` may be the start of an allowed HTTP/2 preface.
     fn may_begin_h2(&self, received: &Buffer) -> bool {
         let bytes = received.filled();
         (bytes.starts_with(PREFACE) || is_part_of_preface(bytes)) && self.may_turn()
     }
 
-    /// A first request that is none, but that beginning. Where the rest of it may still come, it is waited for.
+    /// Returns whether the client sent the HTTP/2 preface, waiting for the rest of a partial one.
     async fn turns(&mut self, received: &mut Buffer) -> bool {
         while is_part_of_preface(received.filled()) {
-            // An end or an error is found again by the next read.
+            // The next read reports the EOF or error again.
             if !matches!(self.link.read(received, &mut self.deadline).await, Ok(1..)) {
                 return false;
             }
@@ -246,7 +250,8 @@ impl Client {
         received.filled().starts_with(PREFACE)
     }
 
-    /// Does what an idle connection has been woken for; none: it was ended from outside.
+    /// Handles a wake-up of the idle connection. Returns `None` if the exchange was aborted
+    /// externally.
     async fn step(&mut self, wake: Wake, tenure: Option<&Tenure>) -> Option<After> {
         if let Some(session) = &self.session {
             current::refresh_unless(&mut self.plan, || session.listener.is_closing());
@@ -254,7 +259,7 @@ impl Client {
         let mut work = work::take(self.plan.bufsize);
         let after = match wake {
             Wake::Readable if !has_sent(self, &mut work).await => Some(After::KeepAlive),
-            // On the heap, since few clients do so.
+            // Boxed because few clients send the preface here.
             Wake::Readable
                 if self.may_begin_h2(&work.client) && Box::pin(self.turns(&mut work.client)).await =>
             {
@@ -274,9 +279,9 @@ fn is_part_of_preface(bytes: &[u8]) -> bool {
     bytes.len() < PREFACE.len() && PREFACE.starts_with(bytes)
 }
 
-/// Takes what the client has sent; false when there is nothing yet, so that a connection holds no memory while it says
-/// nothing: the runtime takes a new one to be readable until it was read once. An end or an error is found again by the
-/// next read.
+/// Tries to read from the client without waiting. Returns `false` if nothing has arrived, so that a
+/// silent connection holds no buffers: the runtime assumes that a new socket is readable until its
+/// first read. The next read reports an EOF or error again.
 async fn has_sent(client: &mut Client, work: &mut Work) -> bool {
     if let Some(received) = &mut client.received
         && !received.bytes.is_empty()
@@ -295,7 +300,7 @@ async fn has_sent(client: &mut Client, work: &mut Work) -> bool {
     .await
 }
 
-/// A running exchange on the heap, made outside the task's own state so that an idle connection is small.
+/// Boxes the exchange future outside the task's state, which keeps an idle connection small.
 fn boxed<'a>(
     client: &'a mut Client,
     work: &'a mut Work,
@@ -304,7 +309,8 @@ fn boxed<'a>(
     Box::pin(serve(client, work, wake))
 }
 
-/// How long a client may take until the first byte of a request, of its first one or another.
+/// Returns the timeout for the first byte of a request. `first` selects the first request on the
+/// connection.
 #[inline]
 fn patience(frontend: &Frontend, first: bool) -> Option<Duration> {
     let timeouts = &frontend.timeouts;
@@ -319,7 +325,7 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
     if client.received.as_ref().is_some_and(|received| !received.bytes.is_empty()) {
         return Wake::Readable;
     }
-    // A reload wakes the task: who says nothing for long must not keep a plan.
+    // A reload wakes the task so that a long-idle connection does not keep the old plan alive.
     let is_news = current::refresh_unless(&mut client.plan, || session.listener.is_closing());
     let stays = match client.stays.take() {
         Some(stays) if !is_news => stays,
@@ -333,7 +339,7 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
                     client.deadline.after(client.idle_since, wait);
                     stays
                 }
-                // A reload has made it a frontend of another mode.
+                // A reload changed the frontend's mode.
                 Some(None) => return Wake::Stopping,
                 None => false,
             }
@@ -346,8 +352,8 @@ async fn idle(client: &mut Client, tenure: Option<&Tenure>) -> Wake {
         if tenure.is_some_and(Tenure::is_over) {
             return Poll::Ready(Wake::Stopping);
         }
-        // Whoever wakes an idle connection does so mostly for its bytes: to look for them is to read them. Where there are none, all
-        // else is looked at when it waits again.
+        // Most wake-ups are caused by incoming data, so try a read first. If there is none, the
+        // other conditions are checked on the next wait.
         if has_waited || client.link.poll_read_ready(cx).is_ready() {
             return Poll::Ready(Wake::Readable);
         }
@@ -374,7 +380,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Each of many idle connections costs its task, besides its session and what the runtime adds.
+    /// Guards the memory cost of an idle connection: its task, plus the session and the runtime's
+    /// overhead.
     #[test]
     fn the_task_of_a_connection_is_small() {
         assert!(size(run) <= 384, "{} bytes", size(run));

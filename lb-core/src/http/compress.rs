@@ -1,4 +1,5 @@
-//! A response's body on its way, compressed: to the pump it is a sender that ends its side behind the body.
+//! Streaming compression of response bodies. To the relay, the compressor is a source that reaches
+//! EOF at the end of the body.
 
 use super::h1::{Body, Progress, write_trailers};
 use super::message::Framing;
@@ -9,35 +10,35 @@ use flate2::{Compress, Compression, Crc, FlushCompress, Status};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
-/// Bytes that are compressed at once.
+/// Size of the compressor's output chunks, in bytes.
 const PIECE: usize = 16_384;
 
-/// A body that is being compressed.
+/// Compression state of one body.
 pub(super) struct Compressor {
     body: Body,
     coder: Coder,
     out: Vec<u8>,
-    /// What of `out` has been read.
+    /// Number of bytes of `out` already read.
     read: usize,
-    /// The body has ended, and so has what is made of it.
+    /// Whether the input has ended and the compressed stream is finished.
     is_over: bool,
     trailers: Vec<u8>,
-    /// Nobody asked for compression.
+    /// Whether the body is only passed through, because no compression was requested.
     pub(super) passes: bool,
-    /// A copy of the body for a cache, as long as it is not longer than so much.
+    /// Copy of the uncompressed body for the cache, and its maximum size.
     copy: Option<(Vec<u8>, usize)>,
-    /// Bytes of the body so far.
+    /// Number of uncompressed bytes consumed.
     pub(super) taken: u64,
-    /// Bytes that were made of them.
+    /// Number of output bytes produced.
     pub(super) made: u64,
 }
 
-/// What makes compressed bytes; none: they stay as they are.
+/// Encoder for one compression algorithm. Without `deflate`, it copies its input.
 struct Coder {
     deflate: Option<Compress>,
-    /// Of gzip: the check that ends it.
+    /// Running CRC for the gzip trailer.
     crc: Option<Crc>,
-    /// The coder holds bytes back that the client may wait for.
+    /// Whether the encoder has unflushed data that the client may be waiting for.
     holds: bool,
 }
 
@@ -47,7 +48,7 @@ impl Coder {
         let (deflate, crc) = match algorithm {
             Algorithm::Identity => (None, None),
             Algorithm::Gzip => {
-                // No name, no time, the system is unknown (RFC 1952 2.3).
+                // gzip header without file name or timestamp, with OS "unknown" (RFC 1952 2.3).
                 out.extend([0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]);
                 (deflate(false), Some(Crc::new()))
             }
@@ -73,7 +74,7 @@ impl Coder {
             let status = deflate.compress_vec(rest, out, flush).map_err(io::Error::other)?;
             let taken = usize::try_from(deflate.total_in() - before).unwrap_or(rest.len());
             rest = rest.get(taken..).unwrap_or_default();
-            // With room left there is nothing more to come.
+            // Spare output capacity means that the encoder has no more output.
             if status == Status::StreamEnd || (rest.is_empty() && out.len() < out.capacity()) {
                 break;
             }
@@ -92,7 +93,7 @@ impl Coder {
 }
 
 impl Compressor {
-    /// For a body of that framing.
+    /// Creates a compressor for a body with the given framing.
     pub(super) fn new(framing: Framing, algorithm: Algorithm, level: u32) -> Self {
         let mut out = Vec::with_capacity(PIECE);
         let coder = Coder::new(algorithm, level, &mut out);
@@ -111,23 +112,23 @@ impl Compressor {
         }
     }
 
-    /// For a body that only passes.
+    /// Creates a compressor that passes the body through unchanged.
     pub(super) fn passing(framing: Framing) -> Self {
         Self { passes: true, ..Self::new(framing, Algorithm::Identity, 0) }
     }
 
-    /// Keeps a copy of the body as well, if it has no more than `most` bytes.
+    /// Also keeps a copy of the body, unless it exceeds `most` bytes.
     pub(super) fn copying(mut self, most: usize) -> Self {
         self.copy = Some((Vec::new(), most));
         self
     }
 
-    /// The copy of the whole body, if there is one.
+    /// Takes the copy of the body, if it is complete.
     pub(super) fn take_copy(&mut self) -> Option<Vec<u8>> {
         self.copy.take().filter(|_| self.is_over).map(|(copy, _)| copy)
     }
 
-    /// The body stays as it is.
+    /// Returns whether the body is left uncompressed.
     pub(super) fn is_plain(&self) -> bool {
         self.coder.deflate.is_none()
     }
@@ -145,7 +146,7 @@ impl Compressor {
         Ok(std::mem::take(&mut self.out))
     }
 
-    /// Compresses what is in the buffer; false: there is nothing.
+    /// Processes the next piece of the body in `buffer`. Returns `false` if more input is needed.
     fn step(&mut self, buffer: &mut Buffer) -> io::Result<bool> {
         let malformed = || io::Error::from(io::ErrorKind::InvalidData);
         let step = self.body.step(buffer.filled()).map_err(|_| malformed())?;
@@ -188,7 +189,7 @@ impl Compressor {
     ) -> Poll<io::Result<usize>> {
         loop {
             let made = self.out.get(self.read..).unwrap_or_default();
-            // What is little is sent with what follows, unless that has to be waited for.
+            // Coalesce small outputs with later data, unless the input would block.
             if !made.is_empty() && (self.is_over || made.len() >= space.len().min(PIECE)) {
                 return Poll::Ready(Ok(self.give(space)));
             }
@@ -227,7 +228,7 @@ impl Compressor {
     }
 }
 
-/// A server whose body comes compressed.
+/// Adapter that compresses the body read from a server.
 pub(super) struct Compressed<'a> {
     pub(super) compressor: &'a mut Compressor,
     pub(super) io: &'a mut Link,
@@ -267,7 +268,7 @@ mod tests {
     use super::*;
     use flate2::{Decompress, FlushDecompress};
 
-    /// What an algorithm makes of a body, however it comes.
+    /// Compresses the body in `wire`, feeding it in pieces of `piece` bytes.
     fn compressed(algorithm: Algorithm, framing: Framing, wire: &[u8], piece: usize) -> Vec<u8> {
         let mut compressor = Compressor::new(framing, algorithm, 1);
         let mut buffer = Buffer::new(256);

@@ -1,5 +1,5 @@
-//! A client's connection of HTTP/2. One task reads and writes it; each of its requests is a task of its own, which runs the same
-//! exchange as a request of HTTP/1.
+//! HTTP/2 client connections. One task performs the connection's I/O, and each stream gets its own
+//! task that runs the same exchange code as HTTP/1.
 
 use super::Link;
 use super::client::Client;
@@ -24,10 +24,10 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Instant;
 
-/// The longest frame with what stands in front of it.
+/// Maximum frame size, including the 9-byte frame header.
 const FRAME: usize = 16_384 + 9;
 
-/// A connection and what its requests begin with.
+/// An HTTP/2 client connection and the state that its streams inherit.
 struct Multiplex {
     io: Io,
     deadline: Deadline,
@@ -35,20 +35,20 @@ struct Multiplex {
     private: Privates,
     plan: Arc<Plan>,
     shared: Shared,
-    /// How much of what was odd about it is counted.
+    /// Number of glitches already added to the stick counters.
     glitches: u32,
-    /// Frames that are not whole yet; without any it takes no memory.
+    /// Received bytes of incomplete frames. Unallocated while there are none.
     input: Buffer,
     tenure: Option<Arc<Tenure>>,
-    /// When the last request came, or the connection was accepted.
+    /// Arrival time of the last request, or the accept time before the first.
     asked: Instant,
-    /// Since when no request runs.
+    /// Time since which no stream has been active.
     idle: Option<Instant>,
-    /// Has the task woken at every change of phase.
+    /// Registration that wakes the task on every change of the process phase.
     _woken: Woken,
 }
 
-/// A request that has come.
+/// A newly opened stream, with the state that its task needs.
 struct Opened {
     link: Link,
     session: Box<Session>,
@@ -56,14 +56,14 @@ struct Opened {
     plan: Arc<Plan>,
     tenure: Option<Arc<Tenure>>,
     head: Option<h1::Connection>,
-    /// When the request before had come.
+    /// Arrival time of the previous request.
     since: Instant,
-    /// Holds the request.
+    /// Working memory that holds the decoded request head.
     work: Box<Work>,
 }
 
-/// Serves requests until the connection ends, or the time within which it may be served. On the heap, so that tasks of other
-/// connections stay small.
+/// Serves streams until the connection closes or the VIP lease term ends. Boxed to keep the tasks
+/// of HTTP/1 connections small.
 pub(super) fn serve(client: Client, tenure: Option<Tenure>) -> Pin<Box<dyn Future<Output = ()> + Send>> {
     match begin(client, tenure) {
         Some(multiplex) => Box::pin(multiplex.run()),
@@ -71,7 +71,8 @@ pub(super) fn serve(client: Client, tenure: Option<Tenure>) -> Pin<Box<dyn Futur
     }
 }
 
-/// Takes over a client's connection, which has its session.
+/// Converts a client connection to HTTP/2. Returns `None` unless `client` owns its socket and
+/// session.
 fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
     let Client { link: Link::Own(io), deadline, session: Some(mut session), plan, received, woken, .. } =
         client
@@ -83,10 +84,10 @@ fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
         input = take_large();
         input.fill(received.bytes.filled());
     }
-    // No request on such a connection counts as its first.
+    // No HTTP/2 stream counts as the connection's first request.
     session.requests = session.requests.max(1);
     let shared = match session.listener.calls {
-        // The client is a server of ours, and does not know it.
+        // Reverse HTTP: lb opened this connection, but acts as the HTTP/2 server.
         Some(_) => Shared::to_client(plan.http2),
         None => Shared::new(plan.http2),
     };
@@ -109,14 +110,15 @@ fn begin(client: Client, tenure: Option<Tenure>) -> Option<Multiplex> {
 }
 
 impl Multiplex {
-    // No `async fn`, which would keep the connection twice.
+    // Not an `async fn`, whose future would store the connection twice.
     fn run(self) -> impl Future<Output = ()> + Send {
         let mut this = self;
         async move {
             if let Some(frontend) = Listener::serving(&mut this.session.listener) {
                 frontend.stats.counters.mine().h2sess.inc();
             }
-            // Frames that came with the preface may be all that come for now.
+            // Process the frames that arrived with the preface, since no more data may follow for a
+            // while.
             this.take_frames();
             poll_fn(|cx| this.poll(cx)).await;
             if this.input.capacity() > FRAME {
@@ -142,7 +144,7 @@ impl Multiplex {
         }
     }
 
-    /// Ready when the connection is to be closed.
+    /// Drives the connection. Returns `Ready` when it must be closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         current::refresh_unless(&mut self.plan, || self.session.listener.is_closing());
         self.shared.lock().drive(cx.waker());
@@ -194,14 +196,14 @@ impl Multiplex {
                     if !is_written {
                         return Poll::Ready(());
                     }
-                    // The client hears that it was too slow.
+                    // Timed out: send GOAWAY before closing.
                     self.shared.lock().leave();
                 }
             }
         }
     }
 
-    /// Writes what there is to send; false: the client is gone.
+    /// Writes the pending output. Returns `false` if the client has disconnected.
     fn poll_flush(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut connection = self.shared.lock();
         while !connection.pending().is_empty() {
@@ -217,23 +219,24 @@ impl Multiplex {
         Poll::Ready(true)
     }
 
-    /// Ready when the client has said or taken nothing for too long.
+    /// Arms the applicable timeout. Returns `Ready` once the client has been idle or has not read
+    /// for that long.
     fn poll_patience(&mut self, cx: &mut Context<'_>, is_written: bool) -> Poll<()> {
         let timeouts = Listener::look(&mut self.session.listener, |frontend| frontend.timeouts);
         let Timeouts { client, http_keep_alive, http_request, .. } = timeouts.unwrap_or_default();
         match self.idle {
             _ if !is_written => self.deadline.after(Instant::now(), client),
-            // Requests may come by a connection that lb has made as long as it stands.
+            // A reverse HTTP connection opened by lb has no idle timeout.
             Some(_) if self.session.listener.calls.is_some() => self.deadline.set(None),
             Some(since) if self.session.requests == 1 => self.deadline.after(since, http_request.or(client)),
             Some(since) => self.deadline.after(since, http_keep_alive.or(client)),
-            // Requests have their own times.
+            // Active streams enforce their own timeouts.
             None => self.deadline.set(None),
         }
         if self.deadline.poll(cx) { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    /// Holds no more memory than what has come takes.
+    /// Releases the input buffer, or swaps it for a small one if it holds a partial frame.
     fn rest(&mut self) {
         let is_large = self.input.capacity() > FRAME;
         if self.input.is_empty() {
@@ -248,7 +251,7 @@ impl Multiplex {
         }
     }
 
-    /// Has all whole frames do what they do.
+    /// Processes all complete frames and spawns a task for each new stream.
     fn take_frames(&mut self) {
         loop {
             let mut work = work::take_bare();
@@ -267,7 +270,7 @@ impl Multiplex {
         }
     }
 
-    /// Counts what was odd for all that the connection tracks.
+    /// Adds new glitches to the stick counters that the connection tracks.
     fn count_glitches(&mut self, glitches: u32) {
         let more = glitches.saturating_sub(std::mem::replace(&mut self.glitches, glitches));
         if more > 0 {
@@ -275,7 +278,7 @@ impl Multiplex {
         }
     }
 
-    /// Counts and logs what came as requests and was none.
+    /// Counts and logs `count` malformed requests.
     fn log_malformed(&mut self, count: u32) {
         for _ in 0..count {
             let Some(frontend) = Listener::serving(&mut self.session.listener) else { return };
@@ -283,13 +286,13 @@ impl Multiplex {
             let mut exchange = Exchange::new(self.session.clone(), frontend, times);
             (exchange.termination.cause, exchange.termination.phase) = (Cause::Proxy, Stage::Request);
             exchange.count_tracked(&[(Event::Request, 1), (Event::Error, 1)]);
-            // Bytes that are no HTTP.
+            // Mark the exchange as having no valid HTTP request.
             exchange.peeked = Some(Box::new(Peeked::new(Buffer::none())));
             log::emit(&exchange, Instant::now(), &mut Vec::new());
         }
     }
 
-    /// Starts the task of a request.
+    /// Spawns the task for a new stream.
     fn open(&mut self, slot: usize, head: Option<h1::Connection>, work: Box<Work>) {
         if let Some(frontend) = Listener::serving(&mut self.session.listener) {
             frontend.stats.counters.mine().h2req.inc();
@@ -305,7 +308,8 @@ impl Multiplex {
             work,
         };
         self.session.requests += 1;
-        // On the heap, where it is made: the runtime moves what it is given more than once.
+        // Build the future directly on the heap, because the runtime moves its argument several
+        // times.
         tokio::spawn(Box::into_pin(Box::write(Box::new_uninit(), opened.run())));
     }
 }

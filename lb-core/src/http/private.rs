@@ -1,5 +1,5 @@
-//! Servers' connections that only one client may use: because the server knows who is on it, because it began with the
-//! client's address, or by `http-reuse never`.
+//! Server connections that only one client may use, because of connection-level authentication, a
+//! client-specific PROXY header or source address, or `http-reuse never`.
 
 use crate::connect::Private;
 use crate::net::Io;
@@ -8,19 +8,20 @@ use crate::server::Server;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Most of one client: the default of HAProxy's `max-session-srv-conns`.
+/// Maximum number of private connections per client, the default of HAProxy's
+/// `max-session-srv-conns`.
 const MOST: usize = 5;
 
-/// The idle private connections of one client, the latest last. The streams of an HTTP/2 connection
-/// share one list; they run on one thread, so the lock is never contended.
+/// Idle private connections of one client, most recently used last. The streams of an HTTP/2
+/// connection share one list; they run on one thread, so the lock is never contended.
 #[derive(Clone, Default)]
 pub(super) struct Privates(Arc<Mutex<Vec<Kept>>>);
 
 struct Kept {
     connection: Private,
-    /// The name by which requests find it (see [`crate::connect::identity`]); empty: it suits all.
+    /// Reuse key (see [`crate::connect::identity`]). Empty if any request may use the connection.
     name: Box<[u8]>,
-    /// The server has asked for a login that holds for the connection (NTLM, Negotiate).
+    /// Whether the server requested connection-level authentication (NTLM, Negotiate).
     bound: bool,
 }
 
@@ -28,7 +29,7 @@ impl Privates {
     fn lock(&self) -> MutexGuard<'_, Vec<Kept>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
-    /// Keeps a connection; the one that was used longest ago ends where there are too many.
+    /// Stores a connection, closing the least recently used one if the list is full.
     pub(super) fn put(&self, connection: Private, bound: bool, name: Box<[u8]>) {
         let mut all = self.lock();
         if all.len() >= MOST {
@@ -37,7 +38,8 @@ impl Privates {
         all.push(Kept { connection, name, bound });
     }
 
-    /// The server of `backend` that the next request should go to: a login holds there, or the backend wants it so.
+    /// Returns the server of `backend` to prefer for the next request, because of connection-level
+    /// authentication or `option prefer-last-server`.
     pub(super) fn preferred(&self, backend: &Backend) -> Option<Arc<Server>> {
         let wanted = backend.options.prefer_last_server && backend.balance.spreads();
         let all = self.lock();
@@ -51,7 +53,8 @@ impl Privates {
         kept.map(|kept| Arc::clone(&kept.connection.server))
     }
 
-    /// Takes one to `server` that requests of this name may use, and whether a login holds on it.
+    /// Takes a connection to `server` with the reuse key `name`, and returns whether it has
+    /// connection-level authentication.
     pub(super) fn take(&self, server: &Arc<Server>, name: &[u8]) -> Option<(Io, bool)> {
         let suits = |kept: &Kept| Arc::ptr_eq(&kept.connection.server, server) && *kept.name == *name;
         let mut all = self.lock();

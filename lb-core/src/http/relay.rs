@@ -1,4 +1,4 @@
-//! Bodies from one side to the other: one pump per direction, polled together.
+//! Relays message bodies between client and server, with one pump per direction, polled together.
 
 mod rewind;
 #[cfg(test)]
@@ -14,32 +14,32 @@ use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 use std::time::Instant;
 
-/// So many bytes are little enough to be copied behind a head.
+/// Maximum number of body bytes that are copied after the head so that both fit one plain write.
 const LITTLE: usize = 4096;
 
-/// What a pump waits for when it is pending.
+/// Event that a pending pump is waiting for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Waiting {
-    /// Bytes from the sender.
+    /// Data from the sender.
     Read,
-    /// Room at the receiver.
+    /// Write capacity at the receiver.
     Write,
 }
 
 /// Why a pump stopped before the end of its body.
 #[derive(Debug)]
 pub enum Stop {
-    /// The sender ended its side within the body.
+    /// The sender closed its side before the end of the body.
     Truncated,
     /// The sender's transport failed.
     ReadFailed,
     /// The receiver's transport failed.
     WriteFailed,
-    /// The sender broke the coding.
+    /// The sender's chunked encoding is invalid.
     Malformed,
 }
 
-/// Moves one body from a sender to a receiver: decodes its framing and writes it anew.
+/// Copies one body from a sender to a receiver, decoding and re-encoding its framing.
 #[derive(Debug)]
 pub struct Pump {
     body: Body,
@@ -47,39 +47,44 @@ pub struct Pump {
     /// Framing or head bytes to be written before the data.
     before: Vec<u8>,
     before_at: usize,
-    /// Data bytes at the front of the buffer.
+    /// Number of payload bytes at the front of the buffer.
     data: usize,
-    /// Framing bytes after the data: offset into [`TAIL`] of what is left.
+    /// Framing bytes still to be written after the data.
     after: &'static [u8],
-    /// Trailers seen, for the end of a chunked body.
+    /// Received trailers, to be written at the end of a chunked body.
     trailers: Vec<u8>,
-    /// What is read is dropped: the receiver is gone, but the sender is to come to its end.
+    /// Whether all output is dropped. Set if the receiver is gone but the sender's body must still
+    /// be read to its end.
     discard: bool,
-    /// The same for all but the head: the receiver expects no body.
+    /// Whether the body is dropped and only the head is written, because the receiver expects no
+    /// body.
     skips_data: bool,
-    /// The buffer that a larger one stands in for while the body is long.
+    /// The sender's own buffer, set aside while a large one replaces it for a long body.
     lent: Option<Buffer>,
-    /// All that has been read of the sender, for another receiver, while it is no more than so many bytes.
+    /// Copy of the bytes read from the sender, for a retry on another receiver, and the copy's
+    /// maximum size.
     copy: Option<(Vec<u8>, usize)>,
-    /// What the sender sends beyond the body is its next message, and must not get lost.
+    /// Whether bytes after the body belong to the sender's next message and must be preserved.
     keeps_surplus: bool,
     finished: bool,
-    /// What it waits for.
+    /// Event that the pump was waiting for when it last returned `Pending`.
     pub waiting: Waiting,
-    /// When bytes last moved.
+    /// Time of the last progress, for inactivity timeouts.
     pub moved_at: Instant,
     /// Bytes taken from the sender's buffer.
     pub taken: u64,
     /// Bytes written to the receiver.
     pub written: u64,
-    /// Bytes taken when the sender was last waited for.
+    /// Value of `taken` when a read last blocked.
     acknowledged: u64,
-    /// Size of the body as HAProxy counts it: its data, its trailers' names and values, one for a chunked end.
+    /// Body size as HAProxy counts it: the data, the trailers' names and values, and one for the
+    /// end of a chunked body.
     pub weight: u64,
 }
 
 impl Pump {
-    /// A pump for a body; `head` is sent before it in the same write. `chunked`: the receiver gets chunks.
+    /// Creates a pump that sends `head` and the start of the body in one write. `chunked` selects
+    /// chunked encoding for the receiver.
     #[inline(always)]
     pub fn new(framing: Framing, chunked: bool, head: Vec<u8>, now: Instant) -> Self {
         let body = Body::new(framing);
@@ -106,14 +111,14 @@ impl Pump {
         }
     }
 
-    /// The same for a sender that may go on with its next message behind the body: a client.
+    /// Preserves the bytes after the body, which may be a client's pipelined request.
     #[inline(always)]
     pub fn keeping_surplus(mut self) -> Self {
         self.keeps_surplus = true;
         self
     }
 
-    /// The same with so many bytes of the head sent already.
+    /// Skips the first `bytes` bytes of the head, which were already sent.
     #[inline(always)]
     pub fn already_sent(mut self, bytes: usize) -> Self {
         self.before_at = bytes.min(self.before.len());
@@ -121,32 +126,33 @@ impl Pump {
         self
     }
 
-    /// From now on the body is read to its end and dropped.
+    /// Drops all further output while still reading the body to its end.
     pub fn discard(&mut self) {
         self.discard = true;
     }
 
-    /// Sends the head alone, and reads the body to its end.
+    /// Sends only the head, while still reading the body to its end.
     pub fn skip_data(&mut self) {
         self.skips_data = true;
     }
 
-    /// Gives the head's memory back.
+    /// Consumes the pump and returns the head's buffer for reuse.
     pub fn into_head(self) -> Vec<u8> {
         self.before
     }
 
-    /// Gives the head's memory back before the end, where the head and the body are written.
+    /// Takes the head's buffer for reuse if everything has been written. Otherwise returns an empty
+    /// one.
     pub fn reclaim(&mut self) -> Vec<u8> {
         if self.is_done() { std::mem::take(&mut self.before) } else { Vec::new() }
     }
 
-    /// True when the body is through and all of it written.
+    /// Returns whether the body has ended and is completely written.
     pub fn is_done(&self) -> bool {
         self.finished && !self.has_output()
     }
 
-    /// True when the sender's bytes are all taken, though some may not be written yet.
+    /// Returns whether the whole body has been read, even if part of it is not written yet.
     pub fn all_read(&self) -> bool {
         self.body.is_done()
     }
@@ -156,7 +162,8 @@ impl Pump {
         self.before_at < self.before.len() || self.data > 0 || !self.after.is_empty()
     }
 
-    /// Moves what can be moved now. Ready: the body is through, or it can't be.
+    /// Copies as much as possible without blocking. Returns `Ready` when the body is complete or
+    /// has failed.
     pub fn poll(
         &mut self,
         cx: &mut Context<'_>,
@@ -218,7 +225,7 @@ impl Pump {
                     self.waiting = Waiting::Read;
                     self.hurry(from);
                     if buffer.is_empty() {
-                        // A sender that takes its time needs no large one.
+                        // Do not hold a large buffer while waiting for a slow sender.
                         self.give_buffer_back(buffer);
                     }
                     return Poll::Pending;
@@ -227,8 +234,9 @@ impl Pump {
         }
     }
 
-    /// Keeps the sender from waiting for an acknowledgement within its message. Of what ends with the connection only
-    /// the head is known to be followed by something.
+    /// Sends an immediate TCP ACK so that the sender does not stall mid-message on a delayed ACK.
+    /// For a close-delimited body this is only done once, since only the head is certain to be
+    /// followed by more data.
     #[inline]
     fn hurry(&mut self, from: &impl End) {
         let before = std::mem::replace(&mut self.acknowledged, self.taken);
@@ -237,7 +245,7 @@ impl Pump {
         }
     }
 
-    /// True when what is still to come would take several rounds of a small buffer.
+    /// Returns whether the rest of the body would take several reads with the small buffer.
     #[inline]
     fn is_long(&self, buffer: &Buffer) -> bool {
         let long = buffer.capacity() as u64;
@@ -245,12 +253,14 @@ impl Pump {
             && long < LARGE_BUFFER as u64
             && match self.body.remaining() {
                 Some(left) => left > long,
-                // The end of chunks can't be foreseen, nor how much comes behind it.
+                // A chunked body's end is unpredictable, so a large read could take in more surplus
+                // than can be kept.
                 None => self.taken > 2 * long && (!self.keeps_surplus || self.body.ends_at_close()),
             }
     }
 
-    /// Into a large buffer no more is read than the body and what the sender's own buffer can take over.
+    /// Returns the maximum read size. With a large buffer, the surplus after the body must fit the
+    /// sender's own buffer.
     #[inline]
     fn read_limit(&self) -> usize {
         match (&self.lent, self.body.remaining()) {
@@ -261,25 +271,27 @@ impl Pump {
         }
     }
 
-    /// Puts the sender's own buffer back in place of the large one.
+    /// Restores the sender's own buffer and releases the large one.
     fn give_buffer_back(&mut self, buffer: &mut Buffer) {
         if let Some(mut own) = self.lent.take() {
-            // Only bytes beyond the body are left: those of a client fit, those of a server are not to be trusted.
+            // Only bytes after the body remain. A client's always fit, and a server's are invalid
+            // anyway.
             own.clear();
             own.fill(buffer.filled());
             give_large(std::mem::replace(buffer, own));
         }
     }
 
-    /// Finds the data in the buffer and the framing that goes around it.
+    /// Decodes the buffered input and prepares the next data and its output framing.
     pub fn prepare(&mut self, buffer: &mut Buffer) -> Result<(), Stop> {
-        // The head stays where it is on the first round, later rounds start from nothing.
+        // Keep an unsent head; otherwise start with an empty prefix.
         if self.before_at >= self.before.len() {
             self.before.clear();
             self.before_at = 0;
         }
         let mut data = 0;
-        // Where the next undecoded byte is; data that follows framing is moved to join the data before it.
+        // Offset of the next undecoded byte. Data after chunk framing is moved up to keep the
+        // payload contiguous.
         let mut at = 0;
         while !self.finished {
             let step = self.body.step(buffer.slice(at..buffer.len())).map_err(|_| Stop::Malformed)?;
@@ -308,7 +320,7 @@ impl Pump {
                 self.finished = true;
             }
         }
-        // Decoded framing between data and the rest is dropped together with the data.
+        // Remove the decoded framing between the payload and the undecoded rest.
         buffer.close_gap(data, at);
         self.taken += at as u64;
         self.weight += data as u64;
@@ -326,7 +338,7 @@ impl Pump {
         Ok(())
     }
 
-    /// The last chunk and the trailers. Trailers are rare, so they are written on their own round.
+    /// Queues the last chunk. Trailers are rare, so they get a separate write.
     fn finish_chunks(&mut self, data: bool) {
         self.after = match (data, self.trailers.is_empty()) {
             (true, true) => b"\r\n0\r\n\r\n",
@@ -336,7 +348,7 @@ impl Pump {
         };
     }
 
-    /// The sender ended its side, which ends the body.
+    /// Ends a close-delimited body after EOF from the sender.
     fn end(&mut self) {
         self.finished = true;
         if self.chunked {
@@ -351,7 +363,8 @@ impl Pump {
         self.trailers.clear();
     }
 
-    /// Puts a little data behind the head that it follows: the kernel takes one piece faster than several.
+    /// Appends a small payload to the head, because the kernel handles one buffer faster than a
+    /// vectored write.
     #[inline]
     fn join(&mut self, buffer: &mut Buffer) {
         let is_little = (1..=LITTLE).contains(&(self.data + self.after.len()));

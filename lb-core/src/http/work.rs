@@ -1,24 +1,25 @@
-//! Memory that an exchange needs while it runs. An idle connection holds none of it.
+//! Per-thread pools of the working memory of running exchanges. An idle connection holds none.
 
 use super::message::{Request, Response};
 use crate::net::Buffer;
 use crate::sample::Vars;
 use std::cell::{Cell, RefCell};
 
-/// Buffers and messages of one running exchange, kept by the thread between exchanges.
+/// Buffers and messages of one running exchange, pooled per thread between exchanges.
 #[derive(Debug)]
 pub struct Work {
-    /// Bytes from the client not used yet.
+    /// Unprocessed bytes from the client.
     pub client: Buffer,
-    /// Bytes from the server not used yet.
+    /// Unprocessed bytes from the server.
     pub server: Buffer,
     /// Bytes about to be sent.
     pub out: Vec<u8>,
-    /// Parts of the exchange that own memory; none while it runs, which has them then.
+    /// Reusable allocations of the exchange. `None` while a running exchange owns them.
     pub parts: Option<Parts>,
 }
 
-/// Parts of an [`crate::exchange::Exchange`] whose memory is worth keeping. The large ones are boxed: they come and go with each exchange.
+/// Reusable allocations of an [`crate::exchange::Exchange`]. The large ones are boxed because they
+/// are moved for every exchange.
 #[derive(Debug, Default)]
 pub struct Parts {
     pub request: Box<Request>,
@@ -28,14 +29,14 @@ pub struct Parts {
     pub vars: Box<Vars>,
 }
 
-/// Most sets that one thread keeps.
+/// Maximum number of complete work sets pooled per thread.
 const KEPT: usize = 128;
 
-/// Most sets without buffers, and most buffers without sets. A client of HTTP/2 may have a hundred requests at once; what nobody
-/// needs any more is given back within a second.
+/// Maximum number of pooled work sets without buffers, and of pooled buffer pairs. An HTTP/2 client
+/// may have a hundred concurrent requests; unused entries are freed within a second.
 const KEPT_APART: usize = 1024;
 
-/// Things that lie ready, and the fewest of them that there were since the last [`trim`].
+/// Free list that tracks its minimum length since the last [`trim`].
 struct Free<T> {
     ready: Vec<T>,
     fewest: usize,
@@ -60,7 +61,7 @@ impl<T> Free<T> {
         }
     }
 
-    /// Gives back what nobody needed since the last call.
+    /// Frees the entries that stayed unused since the last call.
     fn trim(&mut self) {
         let unused = self.fewest;
         self.ready.drain(..unused.min(self.ready.len()));
@@ -70,20 +71,20 @@ impl<T> Free<T> {
 }
 
 thread_local! {
-    // Sets go out and come back boxed: to move them by value would copy them twice.
+    // Work sets stay boxed, because moving them by value would copy them twice.
     static FREE: RefCell<Free<Box<Work>>> = const { RefCell::new(Free::new()) };
-    /// Sets without buffers.
+    /// Pool of work sets without buffers.
     static BARE: RefCell<Free<Box<Work>>> = const { RefCell::new(Free::new()) };
-    /// Buffers of sets that wait with less: those for the client and for the server.
+    /// Pool of client and server buffer pairs, released by waiting exchanges.
     static SPARE: RefCell<Free<(Buffer, Buffer)>> = const { RefCell::new(Free::new()) };
     static LARGE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
     static LENT: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Size of the buffer lent to a long body.
+/// Size of the buffer used to relay a long body.
 pub const LARGE_BUFFER: usize = 128 * 1024;
 
-/// A set of buffers of `bufsize` bytes each.
+/// Takes a work set whose buffers have `bufsize` bytes each.
 #[inline]
 pub fn take(bufsize: usize) -> Box<Work> {
     LENT.set(LENT.get() + 1);
@@ -96,8 +97,8 @@ pub fn take(bufsize: usize) -> Box<Work> {
     }
 }
 
-/// A set without buffers, which [`Work::resume`] gives it: a client of HTTP/2 sends many requests at once, each of which would hold
-/// some until its turn comes.
+/// Takes a work set without buffers; [`Work::resume`] adds them. This keeps a burst of HTTP/2
+/// requests from holding buffers before their tasks run.
 #[inline]
 pub fn take_bare() -> Box<Work> {
     LENT.set(LENT.get() + 1);
@@ -107,13 +108,13 @@ pub fn take_bare() -> Box<Work> {
     })
 }
 
-/// Gives a set of [`take_bare`] back, and its buffers if it has some by now.
+/// Returns a work set from [`take_bare`] to the pool, and its buffers if it has any.
 #[inline]
 pub fn give_bare(mut work: Box<Work>) {
     LENT.set(LENT.get().saturating_sub(1));
     let client = std::mem::replace(&mut work.client, Buffer::none());
     let server = std::mem::replace(&mut work.server, Buffer::none());
-    // A set that waits with less, or has never been used, has no pair of buffers.
+    // A paused or unused work set has no buffer pair.
     if server.capacity() > 0 {
         put_aside(client, server);
     }
@@ -122,7 +123,7 @@ pub fn give_bare(mut work: Box<Work>) {
     BARE.with_borrow_mut(|free| free.give(work, KEPT_APART));
 }
 
-/// Keeps buffers for those who come next.
+/// Clears a buffer pair and returns it to the pool.
 fn put_aside(mut client: Buffer, mut server: Buffer) {
     client.clear();
     server.clear();
@@ -135,7 +136,8 @@ fn buffers(bufsize: usize) -> (Buffer, Buffer) {
 }
 
 impl Work {
-    /// Keeps no more than what the client has sent, until [`Self::resume`]: a client may stay long within a head.
+    /// Releases the buffers until [`Self::resume`], keeping only the received bytes. A client may
+    /// take a long time to send a head.
     pub fn pause(&mut self) {
         let mut small = Buffer::new(self.client.len());
         small.fill(self.client.filled());
@@ -143,8 +145,8 @@ impl Work {
         put_aside(client, std::mem::replace(&mut self.server, Buffer::none()));
     }
 
-    /// Gives empty buffers back while an exchange waits, until [`Self::ready`]. A thread with few exchanges would keep
-    /// the buffers for them anyway, so they stay.
+    /// Releases empty buffers while the exchange waits, until [`Self::ready`]. Does nothing on a
+    /// thread with few exchanges, whose pool would retain the buffers anyway.
     #[inline]
     pub fn rest(&mut self, bufsize: usize) {
         let is_free = |buffer: &Buffer| buffer.is_empty() && buffer.capacity() == bufsize;
@@ -154,7 +156,7 @@ impl Work {
         }
     }
 
-    /// Has buffers again.
+    /// Reacquires the buffers if they were released.
     #[inline]
     pub fn ready(&mut self, bufsize: usize) {
         if self.server.capacity() == 0 && self.client.capacity() == 0 {
@@ -162,7 +164,7 @@ impl Work {
         }
     }
 
-    /// Makes the buffers `bufsize` bytes large again.
+    /// Restores both buffers to `bufsize` bytes, keeping the client's data.
     pub fn resume(&mut self, bufsize: usize) {
         let (client, server) = buffers(bufsize);
         let small = std::mem::replace(&mut self.client, client);
@@ -171,7 +173,7 @@ impl Work {
     }
 }
 
-/// Gives a set back.
+/// Returns a work set to the pool.
 #[inline]
 pub fn give(mut work: Box<Work>) {
     LENT.set(LENT.get().saturating_sub(1));
@@ -182,7 +184,7 @@ pub fn give(mut work: Box<Work>) {
     FREE.with_borrow_mut(|free| free.give(work, KEPT));
 }
 
-/// Gives memory back that nobody needed since the last call. Called about once a second.
+/// Frees pooled memory that stayed unused since the last call. Called about once a second.
 pub fn trim() {
     FREE.with_borrow_mut(Free::trim);
     BARE.with_borrow_mut(Free::trim);
@@ -190,22 +192,22 @@ pub fn trim() {
     LARGE.with_borrow_mut(Vec::clear);
 }
 
-/// How many sets and large buffers lie ready on this thread.
+/// Returns the numbers of pooled work sets and large buffers on this thread.
 pub fn kept() -> (usize, usize) {
     (FREE.with_borrow(|free| free.ready.len()), LARGE.with_borrow(Vec::len))
 }
 
-/// How many sets this thread's exchanges have.
+/// Returns the number of work sets in use on this thread.
 pub fn lent() -> usize {
     LENT.get()
 }
 
-/// A buffer for a long body.
+/// Takes a large buffer for a long body.
 pub fn take_large() -> Buffer {
     LARGE.with_borrow_mut(Vec::pop).unwrap_or_else(|| Buffer::new(LARGE_BUFFER))
 }
 
-/// Gives a long body's buffer back.
+/// Returns a large buffer to the pool.
 pub fn give_large(mut buffer: Buffer) {
     buffer.clear();
     LARGE.with_borrow_mut(|free| {

@@ -1,4 +1,4 @@
-//! What lb says itself: refusals, rules' replies, the monitor.
+//! Locally generated responses: errors, replies from rules, and `monitor-uri`.
 
 use super::{After, Run};
 use crate::clock;
@@ -13,7 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 impl Run<'_> {
-    /// Refuses bytes that are no request, with the frontend's own page where there is one, and the connection ends.
+    /// Rejects an invalid request, with the frontend's error page if it has one, and closes the
+    /// connection.
     pub(super) async fn refuse(&mut self, status: u16, log: bool) {
         self.close = true;
         self.exchange.response.status = status;
@@ -29,13 +30,13 @@ impl Run<'_> {
                 page.write(response);
                 write_response(response, ConnectionHeader::None, &mut self.work.out);
                 self.work.out.extend_from_slice(&page.body);
-                // The log has the error's status, and none of the page's headers.
+                // Log the error's status, without the page's headers.
                 response.clear();
                 response.status = status;
             }
             None => write_refusal(&Replies::builtin(status), &mut self.work.out),
         }
-        // Whether it arrives makes no difference: the connection ends.
+        // Ignore write errors: the connection closes anyway.
         let _ = self.send_out().await;
         if log {
             self.log();
@@ -43,14 +44,14 @@ impl Run<'_> {
         self.linger().await;
     }
 
-    /// Refuses what came on a stream: what is no request there has its answer like any other.
+    /// Rejects an invalid request on an HTTP/2 stream, using a regular error response.
     async fn refuse_stream(&mut self, status: u16) {
         let message = error_reply(&self.exchange, status);
         if !message.silent {
             message.write(&mut self.exchange.response);
             self.put_head(Frame::Length(message.body.len() as u64), ConnectionHeader::None, false);
             self.work.out.extend_from_slice(&message.body);
-            // Whether it arrives makes no difference.
+            // Ignore write errors: the stream ends anyway.
             let _ = self.send_out().await;
             self.client.link.finish(b"");
         }
@@ -59,13 +60,13 @@ impl Run<'_> {
         self.log();
     }
 
-    /// Answers with one of the built-in errors, as `errorfile`s have them.
+    /// Sends the error page for `status`, honouring `errorfile`.
     pub(super) async fn answer_status(&mut self, status: u16) -> After {
         let message = error_reply(&self.exchange, status);
         self.send_message(&message).await
     }
 
-    /// Answers as a rule says.
+    /// Sends the reply of a rule.
     pub(super) async fn answer_rule(&mut self, reply: &Reply) -> After {
         if reply.denied {
             self.capture_cookie();
@@ -77,14 +78,14 @@ impl Run<'_> {
         self.send_message(&reply.message).await
     }
 
-    /// True when the request asks `monitor-uri`.
+    /// Returns whether the request targets `monitor-uri`.
     pub(super) fn is_monitor(&self) -> bool {
         let request = &self.exchange.request;
         let monitored = |uri: &[u8]| request.target() == uri || request.path_and_query() == uri;
         self.exchange.frontend.monitor_uri.as_deref().is_some_and(monitored)
     }
 
-    /// Answers the monitor: 200, or 503 when a `monitor fail` condition holds.
+    /// Responds to a `monitor-uri` request with 200, or 503 if a `monitor fail` condition matches.
     pub(super) async fn answer_monitor(&mut self) -> After {
         let frontend = Arc::clone(self.frontend());
         let failed = frontend.monitor_fail.iter().any(|condition| condition.holds(&self.exchange));
@@ -95,7 +96,8 @@ impl Run<'_> {
         self.answer_status(if failed { 503 } else { 200 }).await
     }
 
-    /// Sends a message of lb's own: it passes `http-after-response`, keeps the connection where it may.
+    /// Sends a local response. Applies `http-after-response` and keeps the connection alive if
+    /// possible.
     pub(super) async fn send_message(&mut self, message: &Message) -> After {
         if message.silent {
             message.write(&mut self.exchange.response);
@@ -107,7 +109,7 @@ impl Run<'_> {
         self.send_written(message).await
     }
 
-    /// Sends the response, which is a message of lb's own as rules have left it.
+    /// Sends a local response whose head is already in the exchange, possibly modified by rules.
     pub(super) async fn send_written(&mut self, message: &Message) -> After {
         self.begin_message();
         self.exchange.bytes_out += self.exchange.response.counted_size() + own_close(message);
@@ -122,7 +124,7 @@ impl Run<'_> {
         self.end_message().await
     }
 
-    /// Writes the response's head for the client, and says how its body is to follow.
+    /// Writes the response head for the client and returns the framing of its body.
     pub(super) fn write_response_head(&mut self) -> Framing {
         let is_leaving = self.is_leaving();
         let response = &mut self.exchange.response;
@@ -133,20 +135,22 @@ impl Run<'_> {
         {
             (frame, body) = (Frame::Silent, Framing::UntilClose);
         }
-        // Rules that end the client's connection do it by its header.
+        // A rule can close the client connection by setting `Connection: close`.
         self.close |= response.headers.take_close();
-        // A final answer that rules made an informational one leaves the client waiting for another.
+        // If rules turned the final response into a 1xx, the client would wait forever for another,
+        // so close.
         self.close |= (body == Framing::UntilClose && self.client.link.stream().is_none())
             || response.status < 200
             || is_leaving;
-        // The client takes what follows for a tunnel.
+        // After a 2xx response to CONNECT, the client treats the connection as a tunnel.
         self.close |= self.asked == Method::Connect && (200..300).contains(&response.status);
         let header = self.client_header();
         self.put_head(frame, header, body == Framing::None);
         body
     }
 
-    /// Sends the response's head on a stream; on a connection writes it, to leave with what follows. `ends`: nothing does.
+    /// Sends the response head on an HTTP/2 stream, or buffers it in `out` for HTTP/1. `ends` means
+    /// that no body follows.
     pub(super) fn put_head(&mut self, frame: Frame, header: ConnectionHeader, ends: bool) {
         self.work.out.clear();
         match self.client.link.stream() {
@@ -160,7 +164,8 @@ impl Run<'_> {
         }
     }
 
-    /// Lets `http-after-response` rules change a response of lb's own.
+    /// Prepares a local response: runs `http-after-response` rules and checks for an unread request
+    /// body.
     pub(super) fn begin_message(&mut self) {
         let exchange = &mut self.exchange;
         if exchange.service.is_none() {
@@ -173,20 +178,21 @@ impl Run<'_> {
         frontend.rules.http_after_response.run(exchange);
         exchange.passes(&[Traced::HttpHeadersResponse]);
         if exchange.request.framing != Framing::None && !self.body_read && !self.request_body_is_here() {
-            // A client that was to be asked for its body may leave it out now.
+            // A client that is waiting for `100 Continue` may never send its body.
             self.close |= self.connection.expect_continue;
             self.owes_body = true;
         }
     }
 
-    /// What follows the last byte of a message of lb's own.
+    /// Finishes the exchange after the last byte of a local response.
     pub(super) async fn end_message(&mut self) -> After {
         self.finish();
         if self.client.link.stream().is_some() {
             self.client.link.finish(b"");
             return After::Close;
         }
-        // A client that is still sending reads the answer only if its connection does not break meanwhile.
+        // Drain the request body, because a reset could keep a client that is still sending from
+        // reading the response.
         let read = !self.owes_body || (!self.connection.expect_continue && self.skip_body().await);
         if self.close || !read {
             self.linger().await;
@@ -195,7 +201,8 @@ impl Run<'_> {
         After::KeepAlive
     }
 
-    /// Reads the request's body to its end and drops it; false: it has none.
+    /// Reads and discards the rest of the request body. Returns `false` if its end cannot be
+    /// reached.
     async fn skip_body(&mut self) -> bool {
         let mut body = Body::new(self.exchange.request.framing);
         loop {
@@ -220,20 +227,20 @@ impl Run<'_> {
         }
     }
 
-    /// Takes a request's body out of the buffer when all of it is there.
+    /// Discards the request body if it is completely buffered, and returns whether it was.
     fn request_body_is_here(&mut self) -> bool {
         let mut body = Body::new(self.exchange.request.framing);
         super::buffering::drain_buffered(&mut body, &mut self.work.client)
     }
 
-    /// Sends what stands in `out` to the client.
+    /// Sends the contents of `out` to the client.
     pub(super) async fn send_out(&mut self) -> Result<(), Fail> {
         self.client.deadline.after(clock::now(), self.exchange.client_timeout());
         self.client.link.write_all(&self.work.out, &mut self.client.deadline).await
     }
 
-    /// Ends our side and reads on for a moment, so that bytes still on their way do not turn the close into a reset
-    /// that would take our answer from the client (RFC 9112 9.6).
+    /// Shuts down the write side and briefly keeps reading. Otherwise data still in flight would
+    /// turn the close into a reset, and the client could lose the response (RFC 9112 9.6).
     pub(super) async fn linger(&mut self) {
         let link = &mut self.client.link;
         if link.stream().is_some() || std::future::poll_fn(|cx| link.poll_shutdown(cx)).await.is_err() {
@@ -251,11 +258,12 @@ impl Run<'_> {
     }
 }
 
-/// The built-in answer to what is no HTTP request, as HAProxy's multiplexer writes it.
+/// Writes the built-in response to an invalid request, in the format of HAProxy's HTTP/1
+/// multiplexer.
 fn write_refusal(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(format!("HTTP/1.1 {} ", message.status).as_bytes());
     out.extend_from_slice(&message.reason);
-    // Only these of HAProxy's pages have such a line, though the connection ends behind all.
+    // Only these HAProxy pages have the header, although the connection closes after all of them.
     let close = if matches!(message.status, 400 | 408) { "Connection: close\r\n" } else { "" };
     let head = format!(
         "\r\nContent-length: {}\r\nCache-Control: no-cache\r\n{close}Content-Type: text/html\r\n\r\n",
@@ -265,7 +273,8 @@ fn write_refusal(message: &Message, out: &mut Vec<u8>) {
     out.extend_from_slice(&message.body);
 }
 
-/// Bytes that HAProxy counts besides: its pages for 400 and 408 have a `Connection: close` of their own.
+/// Returns the extra bytes that HAProxy counts for the `Connection: close` header in its 400 and
+/// 408 pages.
 fn own_close(message: &Message) -> u64 {
     if matches!(message.status, 400 | 408) { "connectionclose".len() as u64 } else { 0 }
 }

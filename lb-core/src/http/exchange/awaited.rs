@@ -1,4 +1,4 @@
-//! `http-response wait-for-body`: the response's body in the buffer before rules go on.
+//! `http-response wait-for-body`: buffers the response body before the remaining rules run.
 
 use super::buffering::{Buffered, copy_data, state};
 use super::{After, Run};
@@ -14,17 +14,17 @@ use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
 
-/// Why response rules came to no verdict.
+/// Reason why response rules ended without a verdict.
 pub(super) enum Interrupted {
-    /// All is said already.
+    /// The exchange is already finished.
     Done(After),
-    /// The response is of no use: whose fault it is, and what its client is told.
+    /// The response is unusable. Holds the termination cause and the status to send to the client.
     Unusable(Cause, u16),
 }
 
 impl Run<'_> {
-    /// Runs response rules to their verdict, with the waits that they ask for. What is left of the request's body goes on
-    /// to the server meanwhile.
+    /// Runs response rules to a verdict, performing any waits that they request. The rest of the
+    /// request body is forwarded meanwhile.
     #[inline]
     pub(super) async fn response_rules(
         &mut self,
@@ -36,7 +36,8 @@ impl Run<'_> {
         loop {
             match rules.resume(&mut next, &mut self.exchange) {
                 Verdict::Wait(Wait::Body { time, at_least }) => {
-                    // Boxed: what few files ask for takes no room in every exchange.
+                    // Boxed so that this rarely used feature does not enlarge every exchange
+                    // future.
                     Box::pin(self.wait_for_response(upstream, upload, time, at_least)).await?;
                 }
                 Verdict::Wait(wait) => self.wait(wait).await.map_err(Interrupted::Done)?,
@@ -48,7 +49,8 @@ impl Run<'_> {
         }
     }
 
-    /// Waits for the body, as much as fits or is asked for (0: all).
+    /// Buffers the response body until it is complete, the buffer is full, or `at_least` bytes have
+    /// arrived (0 for no such limit).
     async fn wait_for_response(
         &mut self,
         upstream: &mut Upstream,
@@ -63,7 +65,7 @@ impl Run<'_> {
                 self.exchange.times.response = None;
                 return Err(Interrupted::Unusable(Cause::Proxy, 502));
             }
-            // What is missing is found when it is sent on.
+            // A truncated body is detected later, when it is forwarded.
             Buffered::Whole | Buffered::Part | Buffered::Ended => {}
         }
         self.show_answer();
@@ -74,7 +76,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// Copies the data of the response's body that is in the buffer, for rules that look at it.
+    /// Copies the buffered response payload into the exchange for rules to inspect.
     pub(super) fn show_answer(&mut self) {
         let exchange = &mut self.exchange;
         copy_data(exchange.response.framing, &self.work.server, &mut exchange.response_body);
@@ -103,7 +105,7 @@ impl Run<'_> {
                 while !upload_over {
                     match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
                         Poll::Ready(Err(Stop::WriteFailed)) => upload.discard(),
-                        // What became of the request is seen again when the response goes on.
+                        // An upload error is detected again when the response is forwarded.
                         Poll::Ready(_) => upload_over = true,
                         Poll::Pending => break,
                     }
@@ -122,7 +124,7 @@ impl Run<'_> {
         }
     }
 
-    /// Tells the client that a response is of no use.
+    /// Sends an error page in place of an unusable response.
     pub(super) async fn answer_unusable(&mut self, cause: Cause, status: u16) -> After {
         self.terminate(cause, Phase::Headers);
         self.answer_status(status).await

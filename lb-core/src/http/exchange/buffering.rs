@@ -1,4 +1,5 @@
-//! Bodies in buffers: waiting for a request's before it goes on (`option http-buffer-request`), measuring, dropping.
+//! Buffered bodies: waiting for the request body (`option http-buffer-request`), and measuring or
+//! discarding buffered data.
 
 use super::Run;
 use crate::clock;
@@ -8,24 +9,24 @@ use crate::http::{HeaderId, Response};
 use crate::net::{Buffer, Fail};
 use std::time::Duration;
 
-/// How much of a body is in the buffer.
+/// Outcome of buffering a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Buffered {
-    /// All of it.
+    /// The body is complete.
     Whole,
-    /// As much as fits.
+    /// The buffer is full, or holds the requested minimum.
     Part,
-    /// What came before its sender ended.
+    /// The sender closed before the end of the body.
     Ended,
-    /// What came before the time was over.
+    /// The timeout expired before the end of the body.
     TimedOut,
-    /// The coding makes no sense.
+    /// The chunked encoding is invalid.
     Broken,
 }
 
 impl Run<'_> {
-    /// Waits until the request's body is in the buffer, or `at_least` bytes of it where that is not 0, the buffer is full,
-    /// or `time` is over; without one, the time for the request.
+    /// Buffers the request body until it is complete, `at_least` bytes have arrived (unless 0), the
+    /// buffer is full, or `time` expires. `time` defaults to the request timeout.
     pub(super) async fn buffer_body(&mut self, time: Option<Duration>, at_least: usize) -> Buffered {
         let framing = self.exchange.request.framing;
         if framing == Framing::None {
@@ -54,7 +55,7 @@ impl Run<'_> {
         }
     }
 
-    /// Sends for the body: its client waits to be asked, and the server then has nothing to ask.
+    /// Sends `100 Continue` and removes `Expect`, so that the server does not send another.
     async fn send_continue(&mut self) -> Result<(), Fail> {
         self.connection.expect_continue = false;
         self.exchange.request.headers.remove_of(HeaderId::Expect);
@@ -70,19 +71,19 @@ impl Run<'_> {
         self.send_out().await
     }
 
-    /// The request's body is in the buffer.
+    /// Returns whether the whole request body is buffered.
     pub(super) fn is_whole(&self) -> bool {
         let framing = self.exchange.request.framing;
         framing == Framing::None || matches!(walk(&mut Body::new(framing), &self.work.client), Ok(Some(_)))
     }
 
-    /// Copies the data of the body that is in the buffer, for rules that look at it.
+    /// Copies the buffered request payload into the exchange for rules to inspect.
     pub(super) fn show_body(&mut self) {
         copy_data(self.exchange.request.framing, &self.work.client, &mut self.exchange.request_body);
     }
 }
 
-/// How much of a body is in the buffer; none: it goes on, there is room for more, and more is asked for.
+/// Returns the outcome of buffering a body, or `None` if more data should be read.
 pub(super) fn state(framing: Framing, at_least: usize, buffer: &mut Buffer) -> Option<Buffered> {
     match walk(&mut Body::new(framing), buffer) {
         Ok(Some(_)) => Some(Buffered::Whole),
@@ -94,7 +95,7 @@ pub(super) fn state(framing: Framing, at_least: usize, buffer: &mut Buffer) -> O
     }
 }
 
-/// Copies the data of the body that is in the buffer.
+/// Copies the payload of the buffered body into `shown`, without its framing.
 pub(super) fn copy_data(framing: Framing, buffer: &Buffer, shown: &mut Vec<u8>) {
     let (mut body, mut at) = (Body::new(framing), 0);
     shown.clear();
@@ -110,10 +111,11 @@ pub(super) fn copy_data(framing: Framing, buffer: &Buffer, shown: &mut Vec<u8>) 
     }
 }
 
-/// Looks at a body in the buffer without taking it: its length with all framing, none where it goes on.
+/// Scans a buffered body without consuming it. Returns its length including framing, or `None` if
+/// it is incomplete.
 ///
 /// # Errors
-/// The coding is broken.
+/// Fails if the chunked encoding or the trailers are invalid.
 pub(super) fn walk(body: &mut Body, buffer: &Buffer) -> Result<Option<usize>, BodyError> {
     let mut at = 0;
     loop {
@@ -134,7 +136,7 @@ pub(super) fn walk(body: &mut Body, buffer: &Buffer) -> Result<Option<usize>, Bo
     }
 }
 
-/// How many bytes of data there are of the body in the buffer.
+/// Returns the number of payload bytes in the buffered body.
 fn data(framing: Framing, buffer: &Buffer) -> usize {
     let (mut body, mut at, mut data) = (Body::new(framing), 0, 0);
     loop {
@@ -146,11 +148,11 @@ fn data(framing: Framing, buffer: &Buffer) -> usize {
     }
 }
 
-/// The least room for which chunks are worth joining.
+/// Minimum number of bytes that merging chunks must free.
 const ROOM: usize = 64;
 
-/// Makes one chunk of those that are in the buffer, of a body that goes on: small ones take more room than their data, which
-/// rules are to see. False: there was no room to gain.
+/// Merges the buffered chunks of an incomplete body into one, because the framing of small chunks
+/// takes space from the payload that rules need. Returns `false` if this would free too little.
 fn join_chunks(buffer: &mut Buffer) -> bool {
     let (mut body, mut at, mut data) = (Body::new(Framing::Chunked), 0, Vec::new());
     loop {
@@ -164,7 +166,7 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
             Ok(Progress::End(..)) | Err(_) => return false,
         }
     }
-    // The joined chunk takes over the missing rest of the last one, and its end.
+    // The merged chunk also covers the missing rest of the last chunk and reuses its terminator.
     let left = body.left_of_chunk();
     let size = usize::try_from(left.unwrap_or(0)).ok().and_then(|left| left.checked_add(data.len()));
     let Some(size) = size.filter(|_| !data.is_empty()) else { return false };
@@ -183,7 +185,7 @@ fn join_chunks(buffer: &mut Buffer) -> bool {
     true
 }
 
-/// Drops a body that is whole in the buffer; false: it is not.
+/// Discards a completely buffered body. Returns `false` if it is incomplete.
 pub(super) fn drain_buffered(body: &mut Body, buffer: &mut Buffer) -> bool {
     match walk(body, buffer) {
         Ok(Some(length)) => {
@@ -199,7 +201,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The data of a chunked body, as far as it is there.
+    /// Decodes the payload of a possibly incomplete chunked body.
     fn text(bytes: &[u8]) -> Vec<u8> {
         let (mut body, mut at, mut text) = (Body::new(Framing::Chunked), 0, Vec::new());
         loop {

@@ -1,9 +1,10 @@
-//! Captured headers and cookies of an exchange (`capture request header` and its like).
+//! Header and cookie captures (`capture request header`, `capture response header`,
+//! `capture cookie`).
 
 use super::Run;
 
 impl Run<'_> {
-    /// Captures what the frontend asks for from the request.
+    /// Captures the request headers configured in the frontend.
     pub(super) fn capture_request(&mut self) {
         let exchange = &mut self.exchange;
         let frontend = &exchange.frontend;
@@ -13,7 +14,7 @@ impl Run<'_> {
         }
     }
 
-    /// Captures the cookie that the frontend asks for, of a request that is on its way to a server or is refused.
+    /// Captures the configured request cookie, when the request is forwarded or denied.
     pub(super) fn capture_cookie(&mut self) {
         let exchange = &mut self.exchange;
         if let Some((name, length)) = &exchange.frontend.cookie_capture {
@@ -24,7 +25,7 @@ impl Run<'_> {
         }
     }
 
-    /// Captures what the frontend asks for from the response.
+    /// Captures the response headers configured in the frontend.
     pub(super) fn capture_response(&mut self) {
         let exchange = &mut self.exchange;
         let frontend = &exchange.frontend;
@@ -35,7 +36,7 @@ impl Run<'_> {
         }
     }
 
-    /// Captures the cookie that the frontend asks for from the response as rules have left it.
+    /// Captures the configured cookie from the response, after rules have modified it.
     pub(super) fn capture_set_cookie(&mut self) {
         let exchange = &mut self.exchange;
         let frontend = &exchange.frontend;
@@ -52,7 +53,7 @@ fn cut(value: &[u8], length: usize) -> Vec<u8> {
     value.get(..length).unwrap_or(value).to_vec()
 }
 
-/// The cookie `name=value` when its name starts as asked (manual 4.2 "capture cookie").
+/// Returns the truncated `name=value` pair if it starts with `name` (manual 4.2 "capture cookie").
 fn named(pair: &[u8], name: &[u8], length: usize) -> Option<Vec<u8>> {
     let pair = pair.trim_ascii();
     pair.starts_with(name).then(|| cut(pair, length))

@@ -1,4 +1,4 @@
-//! `compression`: what the client wants, what the response allows, and what is counted.
+//! Response compression: algorithm negotiation, eligibility of the response, and counters.
 
 use super::Run;
 use crate::http::compress::Compressor;
@@ -6,7 +6,7 @@ use crate::http::message::{Framing, Method, Version};
 use crate::proxy::{Algorithm, Compression, ProxyCounters, compress, hide_encodings};
 use bytes::Bytes;
 
-/// The level that takes the least time, as HAProxy's default.
+/// Fastest compression level, which is HAProxy's default.
 const LEVEL: u32 = 1;
 
 impl Run<'_> {
@@ -39,7 +39,7 @@ impl Run<'_> {
         adapted.then(|| Box::new(Compressor::new(framing, algorithm, LEVEL)))
     }
 
-    /// Has the body copied on its way, where a cache is to keep the response.
+    /// Arranges for the body to be copied during the transfer if the response is to be cached.
     pub(super) fn copy_body(&mut self, compressor: Option<Box<Compressor>>) -> Option<Box<Compressor>> {
         let caching = self.exchange.caching.as_mut()?;
         let most = caching.cache.largest();
@@ -57,7 +57,7 @@ impl Run<'_> {
         Some(Box::new(copying.copying(most)))
     }
 
-    /// Gives a cache the response, whose body has come whole.
+    /// Stores the response in the cache if its body was copied completely.
     pub(super) fn keep_copy(&mut self, compressor: &mut Compressor) {
         if let Some(caching) = &mut self.exchange.caching
             && let Some(body) = compressor.take_copy()
@@ -68,7 +68,7 @@ impl Run<'_> {
         }
     }
 
-    /// Counts a response that was compressed.
+    /// Updates the compression counters for a response.
     pub(super) fn count_compressed(&self, compressor: &Compressor) {
         if compressor.passes {
             return;

@@ -1,4 +1,4 @@
-//! The end of an exchange: numbers and the log line.
+//! End of an exchange: statistics and the log line.
 
 use super::Run;
 use crate::clock;
@@ -8,14 +8,14 @@ use crate::table::Event;
 use std::time::Instant;
 
 impl Run<'_> {
-    /// Counts a whole request.
+    /// Counts a request whose head is complete.
     pub(super) fn count_request(&mut self) {
         let counters = self.exchange.frontend.stats.counters.mine();
         counters.req_tot.inc();
         counters.req_rate.add(1, clock::at(self.exchange.times.first_byte));
     }
 
-    /// Counts a request that never became one.
+    /// Counts an invalid or incomplete request.
     pub(super) fn count_bad_request(&mut self) {
         let counters = self.exchange.frontend.stats.counters.mine();
         counters.req_tot.inc();
@@ -26,7 +26,7 @@ impl Run<'_> {
         count_status(counters, self.exchange.response.status);
     }
 
-    /// Counts a request or, after it, a response that rules denied.
+    /// Counts a request or response denied by rules. `Phase::Headers` selects the response.
     pub(super) fn count_denied(&mut self, phase: Phase) {
         let count = |counters: &ProxyCounters| match phase {
             Phase::Headers => counters.dresp.inc(),
@@ -72,12 +72,12 @@ impl Run<'_> {
             traffic(counters);
             spent.count(counters);
         }
-        // Logs count what is there besides this exchange.
+        // Release first: the logged connection counts exclude this exchange.
         self.in_backend = None;
         self.log_at(now);
     }
 
-    /// Counts a response that a server gave, whatever rules will make of it.
+    /// Counts a server's response, before rules modify it.
     pub(super) fn count_response(&mut self) {
         if let Some(server) = &self.exchange.server {
             let counters = server.counters.mine();
@@ -87,12 +87,12 @@ impl Run<'_> {
         self.exchange.count_fault();
     }
 
-    /// Writes the log line of an exchange that ends now.
+    /// Writes the log line, with the current time as the end of the exchange.
     pub(super) fn log(&mut self) {
         self.log_at(clock::now());
     }
 
-    /// Writes the log line of an exchange whose body is still to come (`option logasap`).
+    /// Writes the log line before the response body is transferred (`option logasap`).
     pub(super) fn log_early(&mut self) {
         let head = self.exchange.response.weight;
         self.exchange.bytes_out += head;

@@ -1,4 +1,4 @@
-//! To a server: choosing one, connecting, trying again.
+//! Forwarding a request: server selection, connecting and retries.
 
 use super::{After, Client, Persistence, Run};
 use crate::clock;
@@ -20,25 +20,25 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Whether a request may be sent again.
+/// Conditions for retrying a request.
 #[derive(Clone, Copy)]
 pub(super) struct Retry {
-    /// Attempts are left.
+    /// Whether any retries remain.
     pub(super) left: bool,
-    /// `retry-on` may ask for it, and all of the request is here.
+    /// Whether `retry-on` may need to resend the request and the request is completely buffered.
     pub(super) repeatable: bool,
 }
 
-/// How the attempt to get an answer from one server ended.
+/// Outcome of one attempt to get a response from a server.
 pub(super) enum Attempt {
-    /// The client has its answer, or can't have one.
+    /// The exchange is finished, with or without a response.
     Done(After),
-    /// The request may go to a server once more: nothing of an answer was seen.
+    /// The request can be retried, because no response was forwarded.
     Again,
 }
 
 impl Run<'_> {
-    /// Gets the answer from a server of `backend`.
+    /// Forwards the request to a server of `backend`, with retries, and relays the response.
     pub(super) async fn forward(&mut self, backend: Arc<Backend>) -> After {
         if self.gave_up {
             self.count_client_abort();
@@ -53,13 +53,13 @@ impl Run<'_> {
         let mut direct = self.direct_server(&backend);
         let retries = self.exchange.limits.retries.unwrap_or(backend.retries);
         let mut attempts = Attempts::new(retries, direct.as_ref());
-        // A preference ties the request to no server: where it fails, the algorithm chooses.
+        // A preferred server is not binding: if it fails, the balancing algorithm picks another.
         if direct.is_none() {
             direct = self.client.private.as_ref().and_then(|private| private.preferred(&backend));
         }
         self.write_head(&backend);
         if self.work.out.len() > self.client.plan.bufsize {
-            // Rules have made more of it than any buffer holds.
+            // Rules grew the head beyond the buffer size.
             self.terminate(Cause::Proxy, Phase::Request);
             return self.answer_status(500).await;
         }
@@ -85,7 +85,8 @@ impl Run<'_> {
                 Attempt::Again => {
                     self.exchange.retries += 1;
                     if let Some(server) = self.exchange.server.clone() {
-                        // HAProxy counts this retry here, and once more by where it goes.
+                        // HAProxy counts this retry here, and again as a retry or redispatch on the
+                        // next attempt.
                         server.counters.mine().wretr.inc();
                         backend.stats.counters.mine().wretr.inc();
                         attempts.fail(server, self.exchange.retries, &backend);
@@ -96,7 +97,8 @@ impl Run<'_> {
         }
     }
 
-    /// The server that a `use-server` rule or the persistence cookie asks for. The cookie is read and hidden anyway.
+    /// Returns the server selected by a `use-server` rule, the persistence cookie or a stick rule.
+    /// The cookie is always parsed and, if configured, removed.
     fn direct_server(&mut self, backend: &Backend) -> Option<Arc<Server>> {
         let ruled = backend.ruled_server(&self.exchange);
         let Some(cookie) = &backend.cookie else { return backend.stuck_server(ruled, &mut self.exchange) };
@@ -115,10 +117,10 @@ impl Run<'_> {
         direct
     }
 
-    /// Writes the request head as the server is to see it.
+    /// Serialises the request head for the server.
     fn write_head(&mut self, backend: &Backend) {
         let ruled = self.exchange.request.headers.take_close();
-        // `option httpclose` of a frontend is about its clients alone.
+        // A frontend's `option httpclose` only affects the client side.
         self.server_closes |= ruled
             || self.exchange.frontend.options.keep_alive == KeepAlive::ServerClose
             || backend.options.keep_alive != KeepAlive::KeepAlive;
@@ -137,7 +139,7 @@ impl Run<'_> {
         }
     }
 
-    /// Answers a request that got no connection.
+    /// Ends an exchange that could not get a server connection, normally with a 503.
     async fn no_connection(&mut self, reason: NoConnection) -> After {
         if reason.is_from_queue() {
             self.exchange.times.dequeued = Some(clock::now());
@@ -151,7 +153,7 @@ impl Run<'_> {
         self.answer_status(503).await
     }
 
-    /// Ends an exchange whose client went away.
+    /// Ends an exchange whose client disconnected.
     fn abandoned(&mut self, phase: Phase) -> After {
         self.count_client_abort();
         self.close = true;
@@ -218,7 +220,7 @@ impl Waiter for Run<'_> {
         }
     }
 
-    /// A cookie whose server could not be had is logged like that of a server that is down.
+    /// Logs the cookie as that of a DOWN server if a different server was chosen.
     fn chosen(&mut self, server: &Arc<Server>) {
         let wanted = self.persistence.as_ref().and_then(|persistence| persistence.found.server.as_ref());
         let flag = &mut self.exchange.termination.request_cookie;
@@ -227,7 +229,7 @@ impl Waiter for Run<'_> {
         }
     }
 
-    /// An idle connection that `http-reuse` lets this request take.
+    /// Takes an idle connection or HTTP/2 stream that `http-reuse` allows for this request.
     fn reuse(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Link> {
         self.bound = false;
         let wanted = server.way.speech.wanted(&self.exchange);
@@ -242,7 +244,7 @@ impl Waiter for Run<'_> {
 }
 
 impl Run<'_> {
-    /// An idle connection that carries one exchange after the other.
+    /// Takes an idle HTTP/1 connection that this request may reuse.
     fn reuse_own(&mut self, backend: &Backend, server: &Arc<Server>) -> Option<Io> {
         self.name = server.is_personal().then(|| identity(server, &self.exchange).into());
         if self.exchange.server_marking.is_set() {
@@ -269,28 +271,29 @@ impl Run<'_> {
     }
 }
 
-/// Whole seconds since 1970.
+/// Converts `time` to whole seconds since the Unix epoch.
 pub(super) fn unix_seconds(time: SystemTime) -> u64 {
     time.duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs())
 }
 
-/// A request whose client ends its side is given up: `option abortonclose`, which HTTP has unless it is switched off.
+/// Returns whether a client's half-close aborts the request (`option abortonclose`, on by default
+/// in HTTP mode).
 pub(super) fn abandons(backend: &Backend) -> bool {
     backend.options.abortonclose.unwrap_or(true)
 }
 
-/// What a look at the client found.
+/// State of the client connection found by `watch_client`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watched {
-    /// The client is there.
+    /// The client is still connected.
     There,
-    /// The client has ended its side.
+    /// The client has closed its sending side.
     Ended,
     /// The transport failed.
     Failed,
 }
 
-/// Looks whether the client ended its side, keeping what it sent meanwhile.
+/// Checks whether the client has closed its side, buffering any data that it sent meanwhile.
 pub(super) fn watch_client(
     link: &mut Link,
     buffer: &mut Buffer,
@@ -299,7 +302,7 @@ pub(super) fn watch_client(
 ) -> Watched {
     let io = match link {
         Link::Own(io) => io,
-        // On a stream the client's side has ended with the request.
+        // A stream is half-closed after every request, so only its loss counts as an abort.
         Link::Stream(stream) => {
             *ended |= stream.poll_gone(cx).is_ready();
             return if *ended { Watched::Ended } else { Watched::There };

@@ -1,7 +1,8 @@
 //! The exchange loop: one request and its response, from the first byte to the log line.
 //!
-//! `receive` reads the request head, `route` runs the rules up to the backend, `forward` talks to a server,
-//! `answer` sends what lb says itself, `service` what it says in pieces, `finish` counts and logs.
+//! `receive` reads the request head, `route` runs the rules and selects a backend, `forward`
+//! connects to a server, `answer` sends locally generated responses, `service` streams those of
+//! internal services, and `finish` updates counters and logs.
 
 mod answer;
 mod awaited;
@@ -37,72 +38,75 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
-/// Why an idle connection has work to do.
+/// Reason why an idle connection was woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wake {
-    /// Bytes, an end or an error.
+    /// Data, EOF or an error is available.
     Readable,
-    /// The idle time is over.
+    /// The idle timeout expired.
     TimedOut,
     /// The engine is stopping.
     Stopping,
 }
 
-/// What becomes of the client's connection.
+/// Next step for the client connection after an exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum After {
-    /// The connection waits for the next request.
+    /// Wait for the next request.
     KeepAlive,
-    /// The connection ends.
+    /// Close the connection.
     Close,
-    /// The connection has turned out to carry HTTP/2.
+    /// Switch to HTTP/2, whose preface was received.
     Multiplexed,
 }
 
-/// A running exchange with all that it uses.
+/// A running exchange with its client connection and buffers.
 struct Run<'a> {
     client: &'a mut Client,
     work: &'a mut Work,
     exchange: Exchange,
-    /// What the request said about its connection.
+    /// Connection options from the request head.
     connection: Connection,
-    /// The method as the client sent it: it decides which answers have a body, whatever rules have made of the request.
+    /// Method as sent by the client. Determines whether the response has a body, even if rules
+    /// rewrite the request.
     asked: Method,
-    /// The log line is written.
+    /// Whether the log line has been written.
     logged: bool,
-    /// The client's connection ends after this exchange.
+    /// Whether to close the client connection after this exchange.
     close: bool,
-    /// The frontend's content rules have run, on the TCP session that the connection was.
+    /// Whether the frontend's content rules already ran in the preceding TCP session.
     is_judged: bool,
-    /// The server's connection ends after this exchange: it was told so.
+    /// Whether to close the server connection after this exchange.
     server_closes: bool,
-    /// The server knows who is on its connection, which is for this client alone.
+    /// Whether the server connection has connection-level authentication, and so is private to this
+    /// client.
     bound: bool,
-    /// The name by which requests find the server's connection; none: it suits all.
+    /// Reuse key of the server connection. `None` if any request may reuse it.
     name: Option<Box<[u8]>>,
-    /// The client has ended its side.
+    /// Whether the client has closed its sending side.
     client_ended: bool,
-    /// All of the request's body has been read.
+    /// Whether the whole request body has been read.
     body_read: bool,
-    /// The request's body is still to come, and to be passed over, behind an answer of lb's own.
+    /// Whether the rest of the request body must be read and discarded after a local response.
     owes_body: bool,
-    /// The client went away while its body was waited for.
+    /// Whether the client disconnected while its request body was being buffered.
     gave_up: bool,
-    /// How the client wants its answer compressed, if at all.
+    /// Compression algorithm negotiated for the response, if any.
     compression: Option<Algorithm>,
-    /// What the persistence cookie said.
+    /// Result of the persistence cookie lookup.
     persistence: Option<Persistence>,
-    /// Counts the exchange among its backend's sessions.
+    /// Guard that counts the exchange in its backend's current sessions.
     in_backend: Option<InBackend>,
-    /// Lets operators see and end it, from its whole head on.
+    /// Session table entry that lets operators list and kill the exchange. Set once the head is
+    /// complete.
     entry: Option<Entry>,
     meter: Meter,
 }
 
-/// What the persistence cookie of a request said, kept for the response.
+/// Result of the request's persistence cookie lookup, kept for the response.
 struct Persistence {
     found: Found,
-    /// The server that cookie or rule asked for.
+    /// Server selected by the cookie or by a rule.
     direct: Option<Arc<Server>>,
 }
 
@@ -119,7 +123,7 @@ pub(super) async fn serve(client: &mut Client, work: &mut Work, mut wake: Wake) 
     }
 }
 
-/// Serves the one request of a stream.
+/// Serves the single request of an HTTP/2 stream.
 pub(super) async fn serve_stream(client: &mut Client, work: &mut Work) {
     exchange(client, work, Wake::Readable).await;
 }
@@ -143,9 +147,9 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
         prelude.precede(&mut run.exchange);
     }
     let after = run.go(wake).await;
-    // Some ends are not counted.
+    // Some exit paths skip `finish`, which normally ends the traces.
     run.exchange.end_traces();
-    // Taken apart where it stands: to move it would cost more than all that is done here.
+    // Destructure in place: moving the struct would cost more than all of this cleanup.
     let Run { client, work, exchange, close, .. } = run;
     let Exchange {
         session,
@@ -170,7 +174,7 @@ async fn exchange(client: &mut Client, work: &mut Work, wake: Wake) -> After {
 }
 
 impl<'a> Run<'a> {
-    /// An exchange of which nothing has been read, with memory that the thread lends.
+    /// Creates a new exchange from the thread's pooled allocations.
     #[inline(always)]
     fn begin(
         client: &'a mut Client,
@@ -255,7 +259,7 @@ impl<'a> Run<'a> {
 }
 
 impl Run<'_> {
-    /// The whole exchange.
+    /// Runs the exchange from the request head to the end of the response.
     async fn go(&mut self, wake: Wake) -> After {
         if !self.receive(wake).await {
             return After::Close;
@@ -274,7 +278,7 @@ impl Run<'_> {
         &self.exchange.frontend
     }
 
-    /// Operators see that it goes on with something else.
+    /// Updates the stage shown in the session table.
     #[inline]
     fn enter(&self, stage: roll::Stage) {
         if let Some(entry) = &self.entry {
@@ -282,12 +286,12 @@ impl Run<'_> {
         }
     }
 
-    /// The exchange was ended from outside.
+    /// Returns whether the exchange was killed externally.
     fn was_cut(&self) -> bool {
         self.client.deadline.was_cut()
     }
 
-    /// Ends the connection, and the exchange without an answer: it was ended from outside.
+    /// Finishes a killed exchange without a response and closes the connection.
     fn killed(&mut self) -> After {
         self.terminate(Cause::Killed, Stage::Done);
         self.exchange.response.clear();
@@ -297,7 +301,8 @@ impl Run<'_> {
         After::Close
     }
 
-    /// Waits so long; an error: it was ended from outside meanwhile, and all is said.
+    /// Sleeps for `time`. Returns an error if the exchange was killed meanwhile, in which case it
+    /// is already finished.
     async fn pause(&mut self, time: Duration) -> Result<(), After> {
         let deadline = &mut self.client.deadline;
         deadline.after(clock::now(), Some(time));
@@ -308,7 +313,7 @@ impl Run<'_> {
         if self.was_cut() { Err(self.killed()) } else { Ok(()) }
     }
 
-    /// Sets how the exchange ended, unless that is known already.
+    /// Sets the termination state unless it is already set.
     fn terminate(&mut self, cause: Cause, stage: Stage) {
         let cause = if cause == Cause::Server { self.exchange.by_server() } else { cause };
         let termination = &mut self.exchange.termination;
@@ -318,14 +323,15 @@ impl Run<'_> {
         }
     }
 
-    /// Answers end their connection: the process drains, or the address that the client reached moves to another node. Asked again when
-    /// the answer's head is written: that may begin while a request waits.
+    /// Returns whether responses must close their connection, because the process is draining or
+    /// the VIP is being handed over. Checked again when the response head is written, since either
+    /// can start while a request waits.
     fn is_leaving(&self) -> bool {
         let session = &self.exchange.session;
         phase() >= Phase::Draining || session.listener.permit_for(session.ends.1).is_some_and(Permit::parts)
     }
 
-    /// Decides whether the client's connection may go on after this exchange.
+    /// Decides whether the client connection stays open after this exchange.
     fn settle_keep_alive(&mut self) {
         self.close |= self.connection.close
             || self.frontend().options.keep_alive == KeepAlive::Close
@@ -333,7 +339,7 @@ impl Run<'_> {
             || self.exchange.session.listener.is_closing();
     }
 
-    /// What the answer's head says about the client's connection, by the versions of both.
+    /// Selects the response's `Connection` header from the request and response versions.
     fn client_header(&self) -> ConnectionHeader {
         if self.exchange.response.headers.upgrades() {
             return ConnectionHeader::None;

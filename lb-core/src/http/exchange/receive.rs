@@ -1,4 +1,4 @@
-//! The request head: from the first byte to a typed message, or a refusal.
+//! Reads and parses the request head, or rejects it.
 
 use super::buffering::walk;
 use super::{Run, Wake};
@@ -12,21 +12,23 @@ use crate::proxy::Capture;
 use std::future::poll_fn;
 use std::task::Poll;
 
-/// How a request head ended that never became whole.
+/// Reason why no valid request head was received.
 enum Failure {
-    /// The client ended or reset its side.
+    /// The client closed or reset the connection.
     Gone,
-    /// The time for the request is over.
+    /// The request timeout expired.
     TimedOut,
-    /// The request is refused with that status.
+    /// The request is invalid and is rejected with this status.
     Refused(u16),
 }
 
-/// Parses of one unfinished head after which only a whole one is parsed again.
+/// Number of attempts to parse an incomplete head, after which parsing waits for the blank line
+/// that ends it.
 const EAGER_PARSES: u32 = 32;
 
 impl Run<'_> {
-    /// Reads the request head. False: there is none, all is said and the connection ends.
+    /// Reads the request head. Returns `false` if that failed, in which case the error has been
+    /// handled and the connection must close.
     pub(super) async fn receive(&mut self, wake: Wake) -> bool {
         if let Some(opened) = self.client.opened.take() {
             return self.receive_opened(opened).await;
@@ -48,7 +50,7 @@ impl Run<'_> {
         false
     }
 
-    /// Takes the request of a stream, whose head is here.
+    /// Takes the already decoded request head of an HTTP/2 stream.
     async fn receive_opened(&mut self, connection: Option<Connection>) -> bool {
         let request = &mut self.exchange.request;
         self.asked = request.method;
@@ -58,7 +60,7 @@ impl Run<'_> {
             return false;
         };
         if connection.upgrade {
-            // Servers of HTTP/1 ask for it, and clients of HTTP/2 have none.
+            // HTTP/1 servers require `Sec-WebSocket-Key`, which HTTP/2 clients do not send.
             add_key(request);
         }
         self.connection = connection;
@@ -69,7 +71,7 @@ impl Run<'_> {
     async fn receive_head(&mut self) -> Result<(), Failure> {
         let timeouts = self.exchange.frontend.timeouts;
         let first_byte = self.exchange.times.first_byte;
-        // The time for a whole request runs from its first byte, on a fresh connection from the accept.
+        // `timeout http-request` runs from the first byte, or from the accept on a new connection.
         let from = if self.exchange.session.requests == 1 { self.exchange.times.began } else { first_byte };
         let total = timeouts.http_request;
         self.client.deadline.after(from, total.or(timeouts.client));
@@ -100,7 +102,7 @@ impl Run<'_> {
         }
     }
 
-    /// Reads on within a head, and holds little while there is nothing to read.
+    /// Reads more of the head, releasing the buffers while waiting.
     async fn more_of_head(&mut self) -> Result<usize, Fail> {
         let (client, work) = (&mut *self.client, &mut *self.work);
         let bufsize = client.plan.bufsize;
@@ -135,7 +137,7 @@ impl Run<'_> {
         }
     }
 
-    /// Parses what is there; true: the head is whole.
+    /// Parses the buffered bytes. Returns `true` if the head is complete.
     fn parse_head(&mut self) -> Result<bool, Failure> {
         let plan = &self.client.plan;
         let request = &mut self.exchange.request;
@@ -157,7 +159,7 @@ impl Run<'_> {
                 self.work.client.consume(n);
                 self.asked = request.method;
                 self.exchange.bytes_in = request.counted_size();
-                // Broken coding that came with the head is seen before anything is passed on.
+                // Reject invalid chunks that arrived with the head before anything is forwarded.
                 let framing = request.framing;
                 if framing == Framing::Chunked && walk(&mut Body::new(framing), &self.work.client).is_err() {
                     request.clear();
@@ -175,7 +177,7 @@ impl Run<'_> {
         }
     }
 
-    /// Keeps what cannot be read, from the byte at `position` on, for operators.
+    /// Captures the invalid request for `show errors`, with `position` as the error offset.
     #[cold]
     fn keep_unread_request(&self, position: usize) {
         let (session, client) = (&self.exchange.session, &self.work.client);
@@ -186,13 +188,13 @@ impl Run<'_> {
 
     async fn receive_failed(&mut self, failure: Failure) {
         let first = self.exchange.session.requests == 1;
-        // Of a stream a head has always come.
+        // An HTTP/2 stream has always received a head.
         let silent = self.work.client.is_empty() && self.client.link.stream().is_none();
         self.exchange.request.clear();
         self.close = true;
         let options = &self.exchange.frontend.options;
         let (ignore_probes, ignore_null) = (options.http_ignore_probes, options.dontlognull);
-        // Browsers open connections ahead of need; an idle one that ends is nobody's error.
+        // Browsers open connections speculatively, so closing an idle one is not an error.
         let probe = silent && (!first || ignore_probes);
         match failure {
             _ if probe => {}
@@ -212,12 +214,13 @@ impl Run<'_> {
     }
 }
 
-/// The refusal of a head that fills the buffer: 414 where its first line does so alone.
+/// Returns the status for a head that fills the buffer: 414 if the request line alone does,
+/// otherwise 431.
 fn too_large(head: &[u8]) -> u16 {
     if memchr::memchr(b'\n', head).is_some() { 431 } else { 414 }
 }
 
-/// True when the bytes hold a blank line that was not there in the part searched before.
+/// Returns whether `bytes` has a blank line beyond the `searched` prefix, and advances `searched`.
 fn has_head_end(bytes: &[u8], searched: &mut usize) -> bool {
     let from = searched.saturating_sub(3);
     *searched = bytes.len();

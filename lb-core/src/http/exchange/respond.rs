@@ -1,5 +1,5 @@
-//! The server's response, from its head on: rules, the persistence cookie, the bodies, and what becomes of both
-//! connections.
+//! Processing of a server's response: rules, the persistence cookie, body transfer, and reuse of
+//! both connections.
 
 use super::awaited::Interrupted;
 use super::buffering::drain_buffered;
@@ -25,7 +25,7 @@ use std::sync::Arc;
 use std::task::Poll;
 
 impl Run<'_> {
-    /// Sends the response on and settles both connections.
+    /// Forwards the response, then keeps or closes each connection.
     pub(super) async fn respond(
         &mut self,
         backend: &Arc<Backend>,
@@ -50,11 +50,11 @@ impl Run<'_> {
                 Err(after) => return after,
             };
             if let Verdict::Reject | Verdict::SilentDrop { .. } = verdict {
-                // Logs count what is there besides this exchange.
+                // Release first: the logged connection counts exclude this exchange.
                 drop(upstream);
                 return self.reject_response(&verdict);
             }
-            // The server is left, with what it has still to say.
+            // A `close` action gives up the server connection, including any data not yet received.
             connection.close |= matches!(verdict, Verdict::Close);
         }
         self.capture_response();
@@ -68,7 +68,7 @@ impl Run<'_> {
         self.exchange.passes(&events);
         let mut verdict = Ok(Verdict::Continue);
         for rules in [&backend.rules.http_response, &frontend.rules.http_response] {
-            // `allow` ends the rules of its own section alone.
+            // `allow` only ends the rules of its own section.
             if !rules.is_empty() && matches!(verdict, Ok(Verdict::Continue | Verdict::Accept)) {
                 verdict = self.response_rules(rules, &mut upstream, upload).await;
             }
@@ -92,7 +92,7 @@ impl Run<'_> {
         self.exchange.passes(&[Traced::HttpHeadersResponse]);
         let (response, most) = (&self.exchange.response, self.client.plan.bufsize);
         if response.headers.stored() > most && response.counted_size() > most as u64 {
-            // Rules have made more of it than any buffer holds.
+            // Rules grew the head beyond the buffer size.
             self.discard_response(backend, *upstream, upload, connection);
             self.terminate(Cause::Proxy, Phase::Headers);
             return self.answer_status(500).await;
@@ -103,13 +103,14 @@ impl Run<'_> {
             if response.status == 101 || agreed {
                 return self.tunnel(backend, upstream).await;
             }
-            // Rules made something else of it, for which what follows is a body.
+            // Rules changed the status, so the data that follows is a close-delimited body.
             response.framing = Framing::UntilClose;
         }
         self.download(backend, upstream, upload, connection).await
     }
 
-    /// Ends both connections: a content rule refuses the response, of which nothing is sent.
+    /// Closes both connections without sending anything, because a content rule rejected the
+    /// response.
     fn reject_response(&mut self, verdict: &Verdict) -> After {
         if let Verdict::SilentDrop { ttl } = verdict {
             self.client.link.vanish(*ttl);
@@ -123,8 +124,8 @@ impl Run<'_> {
         After::Close
     }
 
-    /// Drops a response that a rule has replaced. The server's connection goes on where all of it is here; what has
-    /// come of it counts as sent, as in HAProxy.
+    /// Drops a response that a rule has replaced. The server connection is reused if the response
+    /// is completely buffered. The bytes received count as sent, as in HAProxy.
     fn discard_response(
         &mut self,
         backend: &Backend,
@@ -141,7 +142,7 @@ impl Run<'_> {
         }
     }
 
-    /// Puts the persistence cookie into the response.
+    /// Applies the persistence cookie to the response.
     fn set_cookie(&mut self, backend: &Backend) {
         let (Some(cookie), Some(persistence)) = (&backend.cookie, &self.persistence) else { return };
         let Some(server) = &self.exchange.server else { return };
@@ -157,7 +158,8 @@ impl Run<'_> {
         );
     }
 
-    /// The head and the body to the client, with what is left of the request's body beside it.
+    /// Sends the response head and body to the client, while forwarding the rest of the request
+    /// body.
     async fn download(
         &mut self,
         backend: &Arc<Backend>,
@@ -166,7 +168,7 @@ impl Run<'_> {
         connection: Connection,
     ) -> After {
         let mut framing = self.exchange.response.framing;
-        // Chunks in HTTP/1.0 are nothing to build on.
+        // Chunked encoding in HTTP/1.0 is unreliable, so do not reuse the connection.
         self.close |= connection.doubtful && self.exchange.response.version == Version::Http10;
         let compressor = match self.compression.take() {
             Some(algorithm) => self.compress(algorithm),
@@ -175,11 +177,12 @@ impl Run<'_> {
         let compressor =
             if self.exchange.caching.is_some() { self.copy_body(compressor) } else { compressor };
         if compressor.is_some() {
-            // The body ends where the compressor says.
+            // The compressor signals the end of the body with EOF.
             framing = Framing::UntilClose;
         }
         let sent = self.write_response_head();
-        // A body that the client does not expect, since rules have changed the request's method or the response's status.
+        // The client expects no body, because rules changed the request method or the response
+        // status.
         let is_unasked = sent == Framing::None && framing != Framing::None;
         let head = std::mem::take(&mut self.work.out);
         if self.exchange.frontend.options.logasap {
@@ -187,7 +190,7 @@ impl Run<'_> {
         }
         let chunked = sent == Framing::Chunked && self.client.link.stream().is_none();
         if upstream.io.stream().is_some() && framing != Framing::None {
-            // The stream knows its length, and trailers may follow whatever that is.
+            // The stream tracks the length itself, and trailers may follow a body of any length.
             framing = Framing::UntilClose;
         }
         let mut download = Pump::new(framing, chunked, head, clock::now());
@@ -228,7 +231,8 @@ impl Run<'_> {
         After::KeepAlive
     }
 
-    /// Moves both bodies until both are through: a server may answer before it has read all.
+    /// Relays both bodies until both are complete, since a server may respond before reading the
+    /// whole request.
     async fn pump_both(
         &mut self,
         backend: &Backend,
@@ -263,10 +267,11 @@ impl Run<'_> {
             while !upload_over {
                 match upload.poll(cx, &mut client.link, &mut work.client, &mut upstream.io) {
                     Poll::Ready(Ok(())) => upload_over = true,
-                    // The server reads no more, but the client has to come to the end of its request.
+                    // The server stopped reading, but the client must be able to finish its
+                    // request.
                     Poll::Ready(Err(Stop::WriteFailed)) => upload.discard(),
                     Poll::Ready(Err(stop)) if download_over => return Poll::Ready(Err(Ended::Client(stop))),
-                    // The answer goes on, whatever becomes of the request.
+                    // Keep relaying the response even if the upload failed.
                     Poll::Ready(Err(_)) => upload_over = true,
                     Poll::Pending => break,
                 }
@@ -274,7 +279,7 @@ impl Run<'_> {
             if download_over && upload_over {
                 return Poll::Ready(Ok(()));
             }
-            // In a quiet stream a client's leaving shows in no failed write.
+            // While the server sends nothing, no failing write would reveal a client disconnect.
             if abort
                 && upload_over
                 && download.waiting == Waiting::Read
@@ -301,12 +306,12 @@ impl Run<'_> {
         .await
     }
 
-    /// Keeps the server's connection for the next request, where the configuration lets it be kept.
+    /// Keeps the server connection for reuse if the configuration allows it.
     fn keep_server(&mut self, backend: &Backend, upstream: Upstream) {
         if let (Link::Stream(stream), Some(server)) = (&upstream.io, &self.exchange.server) {
             return shared::proven(server, stream, self.bound);
         }
-        // Bytes beyond the body belong to no request: a server that sent them is not to be trusted with the next.
+        // Bytes after the body belong to no request, so the connection is unsafe to reuse.
         if self.server_closes || !self.work.server.is_empty() {
             return;
         }
@@ -317,8 +322,9 @@ impl Run<'_> {
         if server.is_single_use() || self.exchange.server_marking.is_set() {
             return;
         }
-        // One that tells the server who the client is mostly suits this client alone. Concurrent streams
-        // would exceed the limit of private connections, so they find it in the pool by its name.
+        // A connection that identifies the client to the server usually stays private. Concurrent
+        // HTTP/2 streams would exceed the limit on private connections, so they use the shared pool
+        // with a reuse key.
         let is_clients = server.presents_client()
             && backend.http_reuse != HttpReuse::Always
             && self.client.link.stream().is_none();
@@ -332,7 +338,7 @@ impl Run<'_> {
         }
     }
 
-    /// Says in the log how a response was cut short.
+    /// Sets the termination state and counters for an aborted response.
     fn aborted(&mut self, ended: Ended) {
         let stats = Arc::clone(&self.exchange.frontend.stats);
         let backend = self.exchange.backend.clone();
@@ -372,8 +378,8 @@ impl Run<'_> {
     }
 }
 
-/// The login that a server asks for holds for its connection, not for a request: whoever came on it next would be taken
-/// for this client.
+/// Returns whether the response requests NTLM or Negotiate authentication. These authenticate the
+/// connection, so another client that reused it would be treated as this one.
 fn asks_for_bound_login(response: &Response) -> bool {
     let name: &[u8] = match response.status {
         401 => b"www-authenticate",
@@ -390,15 +396,15 @@ fn asks_for_bound_login(response: &Response) -> bool {
         .any(|(header, value)| header == name && value.split(|byte| *byte == b',').any(is_bound))
 }
 
-/// How a response's body ended too early.
+/// Reason why a body transfer ended early.
 enum Ended {
-    /// The response itself.
+    /// The response transfer failed.
     Stopped(Stop),
-    /// The rest of the request, after the response.
+    /// The rest of the request failed after the response was complete.
     Client(Stop),
-    /// The client has left a stream in which nothing moves.
+    /// The client disconnected while the server was sending nothing.
     Left,
     TimedOut(Waiting),
-    /// From outside.
+    /// The exchange was killed externally.
     Killed,
 }

@@ -1,4 +1,4 @@
-//! From a request to a backend: the frontend's rules, `use_backend`, the backend's rules.
+//! Request routing: the frontend's rules, `use_backend`, then the backend's rules.
 
 use super::buffering::Buffered;
 use super::{After, Run};
@@ -16,16 +16,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Where a request goes.
+/// Result of routing a request.
 pub(super) enum Route {
-    /// To a server of a backend.
+    /// Forward the request to a server of this backend.
     Backend(Arc<Backend>),
-    /// Nowhere: it has been answered.
+    /// The request has already been handled.
     Done(After),
 }
 
 impl Run<'_> {
-    /// Runs the rules up to the choice of the backend, and its rules.
+    /// Runs the frontend's rules, selects the backend and runs the backend's rules.
     pub(super) async fn route(&mut self) -> Route {
         self.count_request();
         self.capture_request();
@@ -60,7 +60,8 @@ impl Run<'_> {
         };
         self.exchange.enter(Arc::clone(&backend));
         if backend.mode != Mode::Http {
-            // A TCP frontend that turned to HTTP, whose next request leads elsewhere.
+            // A later request on a connection upgraded from TCP to HTTP selected a non-HTTP
+            // backend.
             return Route::Done(self.misrouted());
         }
         self.in_backend = Some(InBackend::new(Arc::clone(&backend)));
@@ -94,7 +95,8 @@ impl Run<'_> {
         Route::Backend(backend)
     }
 
-    /// The rules of one side, with its statistics page after the `http-request` rules. Some: it has been answered.
+    /// Runs the request rules of the frontend or backend, with its statistics page after the
+    /// `http-request` rules. Returns `Some` if the request was handled.
     async fn request_rules(&mut self, rules: &Rules, page: Option<&Arc<Page>>) -> Option<After> {
         let is_judged = self.exchange.backend.is_none() && std::mem::take(&mut self.is_judged);
         if !rules.tcp_request_content.is_empty()
@@ -131,7 +133,7 @@ impl Run<'_> {
         self.judge_request(&rules.redirect).await
     }
 
-    /// `option http-restrict-req-hdr-names`. Some: the request is refused.
+    /// Applies `option http-restrict-req-hdr-names`. Returns `Some` if the request was rejected.
     async fn restrict_names(&mut self, names: UnusualNames) -> Option<After> {
         let unusual = |name: &[u8]| !name.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'-');
         let headers = &mut self.exchange.request.headers;
@@ -149,7 +151,7 @@ impl Run<'_> {
         }
     }
 
-    /// Answers with the statistics page, if its own rules let it.
+    /// Serves the statistics page if its rules and authentication allow it.
     async fn show_page(&mut self, page: &Arc<Page>) -> After {
         if let Some(after) = self.judge_request(&page.rules).await {
             return after;
@@ -162,8 +164,9 @@ impl Run<'_> {
         self.serve(&Choice::Page(Arc::clone(page))).await
     }
 
-    /// `option http-buffer-request`, `wait-for-body`: the body first, as much as fits or is asked for (0: all). Some: it did
-    /// not come in time.
+    /// Buffers the request body for `option http-buffer-request` or `wait-for-body`, up to the
+    /// buffer size or `at_least` bytes (0 for no such limit). Returns `Some` on timeout or if the
+    /// exchange is killed.
     async fn wait_for_body(&mut self, time: Option<Duration>, at_least: usize) -> Option<After> {
         match self.buffer_body(time, at_least).await {
             Buffered::TimedOut if self.was_cut() => {
@@ -176,12 +179,12 @@ impl Run<'_> {
                 self.terminate(Cause::ClientTimeout, Phase::Request);
                 return Some(self.answer_status(408).await);
             }
-            // Rules still choose the backend, which the log names.
+            // Keep running the rules so that the log shows the selected backend.
             Buffered::Ended => self.gave_up = true,
-            // What is broken is refused when it is sent on.
+            // An invalid body is rejected later, when it is forwarded.
             Buffered::Whole | Buffered::Part | Buffered::Broken => {}
         }
-        // The request is there when its body is.
+        // The request time includes the wait for the body.
         self.exchange.times.request = Some(clock::now());
         self.show_body();
         let head = self.exchange.request.counted_size();
@@ -189,13 +192,14 @@ impl Run<'_> {
         None
     }
 
-    /// Notes how much rules may add to the request, whose head has that size.
+    /// Computes how much rules may add to a request whose head has `head` bytes.
     fn measure_request(&mut self, head: usize) {
         let plan = &self.client.plan;
         self.exchange.request_room = Room::new(plan.bufsize, plan.maxrewrite, head, self.work.client.len());
     }
 
-    /// Content rules come before there is a request: a refused one has not been read, as the log has it.
+    /// Runs `tcp-request content` rules. They logically precede HTTP parsing, so a rejected request
+    /// is logged as unread.
     async fn judge_content(&mut self, rules: &Ruleset) -> Option<After> {
         match self.run_rules(rules).await {
             Ok(verdict) => {
@@ -208,7 +212,7 @@ impl Run<'_> {
         }
     }
 
-    /// Runs request rules and carries out what they lead to; none: the request goes on.
+    /// Runs request rules and applies their verdict. Returns `None` if processing continues.
     async fn judge_request(&mut self, rules: &Ruleset) -> Option<After> {
         match self.run_rules(rules).await {
             Ok(verdict) => self.conclude_request(verdict).await,
@@ -216,7 +220,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs rules to their verdict, with the waits that they ask for. An error: a wait ended in an answer.
+    /// Runs rules to a verdict, performing any waits that they request. Returns an error if a wait
+    /// ended the exchange.
     #[inline]
     pub(super) async fn run_rules(&mut self, rules: &Ruleset) -> Result<Verdict, After> {
         let mut next = 0;
@@ -245,7 +250,7 @@ impl Run<'_> {
         }
     }
 
-    /// Carries out a verdict of request rules; none: the request goes on.
+    /// Applies the verdict of request rules. Returns `None` if processing continues.
     async fn conclude_request(&mut self, verdict: Verdict) -> Option<After> {
         match verdict {
             Verdict::Continue | Verdict::Accept | Verdict::Wait(_) | Verdict::Close | Verdict::Http => None,
@@ -258,7 +263,7 @@ impl Run<'_> {
                 if let Err(after) = self.pause(wait).await {
                     return Some(after);
                 }
-                // As HAProxy logs it: no request time, and the wait as time in a queue.
+                // Log like HAProxy: no request time, and the tarpit delay as queue time.
                 self.exchange.times.request = None;
                 self.exchange.times.dequeued = Some(clock::now());
                 self.settle_keep_alive();
@@ -278,7 +283,8 @@ impl Run<'_> {
         }
     }
 
-    /// Ends the connection of a request that leads to a backend of another mode.
+    /// Logs an internal error and closes the connection, for a request routed to a non-HTTP
+    /// backend.
     fn misrouted(&mut self) -> After {
         self.exchange.times.request = None;
         self.exchange.response.status = 500;
@@ -288,7 +294,7 @@ impl Run<'_> {
         After::Close
     }
 
-    /// Ends the connection without an answer.
+    /// Closes the connection without a response.
     fn reject(&mut self) -> After {
         self.exchange.times.request = None;
         self.terminate(Cause::Proxy, Phase::Request);
@@ -298,7 +304,7 @@ impl Run<'_> {
         After::Close
     }
 
-    /// `unique-id-header`.
+    /// Adds the header configured by `unique-id-header`.
     fn add_unique_id(&mut self) {
         let exchange = &mut self.exchange;
         let Some((_, Some(header))) = &exchange.frontend.unique_id else { return };
@@ -307,7 +313,7 @@ impl Run<'_> {
         }
     }
 
-    /// `option forwarded`, `option forwardfor` and `option originalto`: the client's address and the one it reached, as further headers.
+    /// Adds the headers for `option forwarded`, `option forwardfor` and `option originalto`.
     fn add_forwarded(&mut self) {
         let frontend = Arc::clone(self.frontend());
         let backend = self.exchange.backend.clone();
@@ -329,7 +335,8 @@ impl Run<'_> {
         }
     }
 
-    /// Adds a client's address where either side asks for it; then the backend's header name counts, and the exceptions of both.
+    /// Adds an address header if the frontend or backend enables it. The backend's header name
+    /// takes precedence, and the `except` networks of both apply.
     fn add_address(
         &mut self,
         frontend: Option<&ForwardFor>,
@@ -341,7 +348,7 @@ impl Run<'_> {
             .into_iter()
             .flatten()
             .any(|option| option.except.iter().any(|(net, bits)| contains(*net, *bits, address)));
-        // A plain option on either side asks for the header in any case.
+        // `if-none` only applies if every enabled option has it.
         let if_none = [frontend, backend].into_iter().flatten().all(|option| option.if_none);
         if excepted || (if_none && self.exchange.request.headers.contains(&chosen.header)) {
             return;
@@ -356,7 +363,7 @@ impl Run<'_> {
     }
 }
 
-/// True when a network holds an address.
+/// Returns whether `address` is in the network `net`/`bits`.
 fn contains(net: IpAddr, bits: u8, address: IpAddr) -> bool {
     let (net, address, width) = match (net, address) {
         (IpAddr::V4(net), IpAddr::V4(address)) => {

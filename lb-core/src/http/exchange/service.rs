@@ -1,4 +1,4 @@
-//! Answers of services: the statistics page, metrics.
+//! Responses of internal services, such as the statistics page and metrics.
 
 use super::buffering::Buffered;
 use super::{After, Run};
@@ -14,7 +14,7 @@ use bytes::Bytes;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Largest part of a stored body that is copied for one client at a time.
+/// Maximum number of bytes of a stored body that are copied for one client at a time.
 const MAX_SLICE: usize = 128 * 1024;
 
 /// Body of a service's response.
@@ -52,7 +52,7 @@ fn write_piece(piece: &[u8], chunked: bool, is_last: bool, out: &mut Vec<u8>) {
 }
 
 impl Run<'_> {
-    /// Lets a service answer the request.
+    /// Responds to the request with an internal service.
     pub(super) async fn serve(&mut self, choice: &Choice) -> After {
         let Some(service) = service::find(choice) else { return self.answer_status(500).await };
         let wants_body = service.reads_body(&self.exchange);
@@ -97,7 +97,8 @@ impl Run<'_> {
         }
     }
 
-    /// Runs `http-response` rules on a service's answer. Some: another has been sent.
+    /// Runs `http-response` rules on a service's response. Returns `Some` if they ended the
+    /// exchange instead.
     async fn judge_answer(&mut self) -> Option<After> {
         let frontend = Arc::clone(self.frontend());
         let backend = self.exchange.backend.clone();

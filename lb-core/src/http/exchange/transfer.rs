@@ -1,4 +1,4 @@
-//! Request out, and the response's head back.
+//! Sends the request to the server and receives the response head.
 
 use super::buffering::walk;
 use super::forward::{Attempt, Retry, Watched, abandons, watch_client};
@@ -20,27 +20,27 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// Why there is no response head.
+/// Reason why no response head was received.
 enum NoResponse {
-    /// The server ended or reset before any byte of it.
+    /// The server closed or reset the connection before sending anything.
     Empty,
-    /// ... or within it.
+    /// The server closed or reset the connection in the middle of the head.
     Truncated,
-    /// The bytes are no response.
+    /// The response is not valid HTTP.
     Invalid,
-    /// The server has not begun with the request.
+    /// The HTTP/2 server refused the stream without processing the request.
     Refused,
-    /// `timeout server`.
+    /// `timeout server` expired.
     TimedOut,
-    /// The client went away within its body, or broke it.
+    /// The client disconnected during the request body, or sent an invalid one.
     Client(Stop),
-    /// The client says nothing more of its body: `timeout client`.
+    /// `timeout client` expired during the request body.
     ClientTimedOut,
-    /// The client's transport failed while it waited.
+    /// The client's connection failed while it waited for the response.
     Reset,
-    /// `option abortonclose`, and the client went away.
+    /// The client disconnected and `option abortonclose` is on.
     Aborted,
-    /// The exchange was ended from outside.
+    /// The exchange was killed externally.
     Killed,
 }
 
@@ -55,15 +55,15 @@ impl From<Unanswered> for NoResponse {
 }
 
 impl NoResponse {
-    /// The client is to blame.
+    /// Returns whether the client caused the failure.
     fn is_clients(&self) -> bool {
         matches!(self, Self::Client(_) | Self::ClientTimedOut | Self::Reset | Self::Aborted)
     }
 }
 
 impl Run<'_> {
-    /// Sends the request whose head stands in `out`, `sent` bytes of it being sent already, and its response back to
-    /// the client.
+    /// Sends the request and relays its response to the client. The head is in `out`, and its first
+    /// `sent` bytes were already sent.
     pub(super) async fn transfer(
         &mut self,
         backend: &Arc<Backend>,
@@ -81,7 +81,7 @@ impl Run<'_> {
         let chunked =
             matches!(framing, Framing::Chunked | Framing::UntilClose) && upstream.io.stream().is_none();
         let mut upload = Pump::new(framing, chunked, head, now).keeping_surplus().already_sent(sent);
-        // What a server of HTTP/2 refuses is sent again in any case.
+        // A request refused by an HTTP/2 server is retried regardless of `retry-on`.
         if may_retry || (retry.left && upstream.io.stream().is_some()) {
             upload = upload.copying(self.work.client.filled(), self.client.plan.bufsize);
         }
@@ -90,7 +90,8 @@ impl Run<'_> {
         let got = self.response_head(backend, &mut upstream, &mut upload).await;
         self.exchange.bytes_in += upload.taken;
         self.body_read = upload.all_read();
-        // An idle connection that has ended says nothing of the server.
+        // A failure on a reused connection may be an idle close, so it does not affect the server's
+        // health.
         if got.is_ok() || !upstream.reused {
             self.observe(&got);
         }
@@ -117,14 +118,14 @@ impl Run<'_> {
             }
             Err(reason) => {
                 let reused = upstream.reused;
-                // Logs count what is there besides this exchange.
+                // Release first: the logged connection counts exclude this exchange.
                 drop(upstream);
                 Attempt::Done(self.no_response(reason, reused).await)
             }
         }
     }
 
-    /// Lets the server's health know how it answered (`observe layer7`).
+    /// Reports the outcome to the server's passive health check (`observe layer7`).
     fn observe(&self, got: &Result<Connection, NoResponse>) {
         let event = match got {
             Ok(_) if matches!(self.exchange.response.status, 0..=499 | 501 | 505) => Event::GoodResponse,
@@ -139,7 +140,7 @@ impl Run<'_> {
         }
     }
 
-    /// Sends the request and waits for the head of its final response; informational ones go straight on.
+    /// Sends the request and waits for the final response head, forwarding any 1xx responses.
     async fn response_head(
         &mut self,
         backend: &Backend,
@@ -150,7 +151,7 @@ impl Run<'_> {
             (self.exchange.client_timeout(), self.exchange.server_timeout(backend));
         let abort = abandons(backend);
         let mut sent_at = upload.is_done().then(clock::now);
-        // The head that has come on a stream.
+        // Connection options of a response head received on an HTTP/2 stream.
         let mut told = None;
         let mut is_asked = upstream.io.stream().is_none();
         loop {
@@ -160,10 +161,12 @@ impl Run<'_> {
             };
             if let Some(connection) = parsed {
                 if connection.upgrade && upstream.io.stream().is_some() {
-                    // A key of HTTP/1 has no answer on a stream.
+                    // An HTTP/2 server sends no `Sec-WebSocket-Accept`, so derive it from the
+                    // request's key.
                     add_accept(&self.exchange.request, &mut self.exchange.response);
                 }
-                // Nobody could tell the rest of the request from what follows the switch.
+                // If the request is not fully sent, its remainder could not be distinguished from
+                // the upgraded protocol.
                 let is_early = sent_at.is_none();
                 if self.exchange.response.status == 101 && (is_early || !self.may_switch(connection)) {
                     self.exchange.bytes_out += self.exchange.response.weight + self.work.server.len() as u64;
@@ -194,7 +197,7 @@ impl Run<'_> {
                 if is_asked && sent_at.is_none() {
                     match upload.poll(cx, &mut client.link, &mut work.client, server) {
                         Poll::Ready(Ok(())) => sent_at = Some(clock::now()),
-                        // The server may have answered before it stopped reading.
+                        // The server may have responded before it stopped reading.
                         Poll::Ready(Err(Stop::WriteFailed)) => sent_at = Some(clock::now()),
                         Poll::Ready(Err(stop)) => return Poll::Ready(Err(NoResponse::Client(stop))),
                         Poll::Pending => {}
@@ -250,22 +253,23 @@ impl Run<'_> {
         }
     }
 
-    /// The client has asked for what the server has switched to.
+    /// Returns whether the server's protocol switch is valid for the client's upgrade request.
     fn may_switch(&self, connection: Connection) -> bool {
         let Exchange { request, response, .. } = &self.exchange;
-        // The key of a stream's request was made here, so nobody else looks at the answer.
+        // lb generated the WebSocket key for an HTTP/2 client, so lb must verify the server's
+        // accept value.
         let is_accepted = self.client.link.stream().is_none() || is_accepted(request, response);
         self.connection.upgrade && connection.upgrade && is_accepted
     }
 
-    /// Parses a response head from what is there; none: more bytes are needed.
+    /// Parses a response head from the buffered bytes. Returns `None` if it is incomplete.
     fn parse_response_head(&mut self) -> Result<Option<Connection>, NoResponse> {
         if self.work.server.is_empty() {
             return Ok(None);
         }
         let plan = &self.client.plan;
         let response = &mut self.exchange.response;
-        // A response that has been read already is informational, or another server's.
+        // Clear any earlier response, which was a 1xx or came from a previous attempt.
         if response.status != 0 {
             response.clear();
         }
@@ -287,7 +291,7 @@ impl Run<'_> {
                 }
                 let response = &mut self.exchange.response;
                 self.work.server.consume(n);
-                // Broken coding that came with the head is seen before anything is passed on.
+                // Reject invalid chunks that arrived with the head before anything is forwarded.
                 let framing = response.framing;
                 if framing == Framing::Chunked && walk(&mut Body::new(framing), &self.work.server).is_err() {
                     response.clear();
@@ -311,7 +315,7 @@ impl Run<'_> {
         }
     }
 
-    /// Keeps what cannot be read, from the byte at `position` on, for operators.
+    /// Captures the invalid response for `show errors`, with `position` as the error offset.
     #[cold]
     fn keep_unread_response(&self, position: usize) {
         let Exchange { session, frontend, backend, server, .. } = &self.exchange;
@@ -323,14 +327,15 @@ impl Run<'_> {
         backend.stats.unread.put(capture);
     }
 
-    /// Passes a 1xx response on.
+    /// Forwards a 1xx response to the client.
     async fn send_informational(&mut self) -> Result<(), NoResponse> {
         self.put_head(Frame::Silent, ConnectionHeader::None, false);
         self.exchange.bytes_out += self.exchange.response.weight;
         self.send_out().await.map_err(|_| NoResponse::Aborted)
     }
 
-    /// Answers for a server that gave no response; `reused`: it had answered on that connection before.
+    /// Ends an exchange that got no response, usually with an error page. `reused` means that the
+    /// server connection had carried an earlier exchange.
     async fn no_response(&mut self, reason: NoResponse, reused: bool) -> After {
         let backend = self.exchange.backend.clone();
         if let Some(backend) = &backend {
@@ -342,11 +347,11 @@ impl Run<'_> {
             if reason.is_clients() { counters.cli_abrt.inc() } else { counters.eresp.inc() }
         }
         let (cause, phase, status) = match reason {
-            // What it had still to say is lost, and so is an answer to it.
+            // The rest of the request body is lost, so no response is sent.
             NoResponse::Killed if !self.body_read => return self.killed(),
             NoResponse::Empty | NoResponse::Killed if reused => {
-                // The server may have ended an idle connection just then. The client can tell a close from an answer,
-                // and repeats what it knows to be safe to repeat. As in HAProxy nothing is logged.
+                // The server may have just closed the idle connection. Closing without a response
+                // lets the client retry if that is safe. As in HAProxy, nothing is logged.
                 self.close = true;
                 return After::Close;
             }

@@ -1,4 +1,5 @@
-//! After an upgrade: bytes both ways until both sides have ended (RFC 9110 7.8).
+//! Tunnel after a protocol upgrade: relays bytes in both directions until both sides have closed
+//! (RFC 9110 7.8).
 
 use super::{After, Run};
 use crate::clock;
@@ -14,7 +15,7 @@ use std::sync::Arc;
 use std::task::{Poll, ready};
 
 impl Run<'_> {
-    /// Sends the 101 and relays until the end.
+    /// Sends the response head, then relays data until the tunnel closes.
     pub(super) async fn tunnel(&mut self, backend: &Arc<Backend>, mut upstream: Box<Upstream>) -> After {
         self.close = true;
         self.enter(Stage::Data);
@@ -53,7 +54,7 @@ impl Run<'_> {
             if up_over && down_over {
                 return Poll::Ready(None);
             }
-            // Of those that are waited for, the one with the shorter patience ends it.
+            // Apply the shorter timeout of the sides being waited for.
             let (up_waits, down_waits) =
                 ((!up_over).then_some(up.waiting), (!down_over).then_some(down.waiting));
             let slow_client = up_waits == Some(Waiting::Read) || down_waits == Some(Waiting::Write);

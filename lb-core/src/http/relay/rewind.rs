@@ -1,16 +1,18 @@
-//! Bodies that another receiver may have to get from their beginning.
+//! Rewinding a request body so that a retry can send it again from the start.
 
 use super::Pump;
 use crate::net::Buffer;
 
 impl Pump {
-    /// Keeps all that is read behind what `read` holds already, up to `most` bytes.
+    /// Starts keeping a copy of the input, beginning with the already buffered `read`, up to `most`
+    /// bytes.
     pub fn copying(mut self, read: &[u8], most: usize) -> Self {
         self.copy = Some((read.to_vec(), most));
         self
     }
 
-    /// Makes the buffer as if nothing had been taken out of it; false: there is no copy of that, or no room.
+    /// Restores all consumed bytes to `buffer`. Returns `false` if they were not copied or do not
+    /// fit.
     pub fn rewind(&mut self, buffer: &mut Buffer) -> bool {
         let (taken, rest) = (self.taken as usize, buffer.len() - self.data);
         let room = self.lent.as_ref().map_or(buffer.capacity(), Buffer::capacity);
@@ -24,7 +26,7 @@ impl Pump {
         true
     }
 
-    /// Keeps what has been read, or nothing once that is too much.
+    /// Appends `read` to the copy, or drops the copy if that would exceed its limit.
     #[cold]
     pub(super) fn keep(&mut self, read: &[u8]) {
         self.copy = self.copy.take().filter(|(kept, most)| kept.len() + read.len() <= *most);

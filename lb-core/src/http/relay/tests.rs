@@ -6,7 +6,7 @@ use std::future::poll_fn;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 
-/// Sends `input` through a pump; gives what came out, and what is left for the next message.
+/// Sends `input` through a pump. Returns the output and the bytes left for the next message.
 async fn pump(framing: Framing, input: Vec<u8>, body_is_whole: usize) -> (Vec<u8>, Vec<u8>) {
     let (mut client, from) = UnixStream::pair().unwrap();
     let (to, mut server) = UnixStream::pair().unwrap();
@@ -62,7 +62,7 @@ async fn chunks_are_coded_anew() {
     input.extend_from_slice(b"GET /next");
     let (out, left) = pump(Framing::Chunked, input, whole).await;
     assert_eq!(left, b"GET /next");
-    // The same data behind other chunk sizes, the trailer in lower case.
+    // The payload is unchanged, but chunk sizes may differ and the trailer name is in lower case.
     let coded = out.strip_prefix(b"head ").unwrap();
     assert!(coded.ends_with(b"\r\n0\r\nx-t: y\r\n\r\n"));
     let (mut body, mut at, mut seen) = (Framed::new(Framing::Chunked), 0, Vec::new());
@@ -96,7 +96,7 @@ async fn what_was_taken_can_be_put_back() {
     assert_eq!(buffer.filled(), b" next");
     assert!(pump.rewind(&mut buffer));
     assert_eq!(buffer.filled(), b"one two four next");
-    // More than was to be kept has gone.
+    // A pump without a copy cannot rewind.
     let mut pump = Pump::new(Framing::Length(17), false, Vec::new(), Instant::now());
     poll_fn(|cx| pump.poll(cx, &mut from, &mut buffer, &mut to)).await.unwrap();
     assert!(!pump.rewind(&mut buffer));
