@@ -1,4 +1,4 @@
-//! To a server: its queue, connecting, trying again. The client is watched meanwhile.
+//! Connects a TCP session to a server, with queueing and retries, while monitoring the client.
 
 use super::session::Stream;
 use crate::connect::Upstream;
@@ -13,12 +13,12 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// How long a client that has ended its side without a word keeps an attempt to connect going: a server that is there
-/// answers sooner.
+/// Time for which a connection attempt continues after the client has half-closed without sending
+/// data. A live server accepts sooner.
 const GRACE: Duration = Duration::from_millis(100);
 
 impl Stream {
-    /// A connection to a server, by trying until one is there or the attempts are used up.
+    /// Connects to a server of `backend`, retrying until the attempts are exhausted.
     pub(super) async fn connect(
         &mut self,
         backend: &Arc<Backend>,
@@ -29,7 +29,7 @@ impl Stream {
         let mut attempts = Attempts::new(retries, ruled.as_ref());
         let (upstream, _) = reach(self, backend, ruled.as_ref(), &mut attempts, b"").await?;
         if self.exchange.server.as_ref().is_some_and(|server| server.introduces.is_some()) {
-            // Acknowledgements were to travel with an answer (see `dial`), of which nothing is known here.
+            // `dial` delays ACKs to piggyback them on a reply, but in TCP mode there may be none.
             upstream.io.acknowledge();
         }
         backend.remember(&mut self.exchange);
@@ -39,7 +39,7 @@ impl Stream {
         Ok(upstream)
     }
 
-    /// Says in counters and log why there is no connection.
+    /// Records a failure to connect in the counters and the termination state.
     pub(super) fn no_connection(&mut self, reason: NoConnection) {
         let unserved = matches!(reason, NoConnection::Aborted(_)) && self.exchange.server.is_none();
         if reason.is_from_queue() || unserved {
@@ -73,8 +73,8 @@ impl Waiter for Stream {
         Some(&self.entry)
     }
 
-    /// Waits for something while the client is watched: one that ended with nothing on its way, or with
-    /// `option abortonclose`, needs no server any more.
+    /// Waits for `wanted` while monitoring the client. Aborts if the client closes with no data
+    /// pending, or with `option abortonclose`.
     async fn meanwhile<T>(
         &mut self,
         backend: &Backend,
@@ -87,7 +87,7 @@ impl Waiter for Stream {
         let mut wanted = pin!(wanted);
         let impatient = backend.options.abortonclose.unwrap_or(false);
         let patience = self.exchange.frontend.timeouts.client.filter(|patience| !patience.is_zero());
-        // One that had ended before is served all the same, if that takes no wait in a queue.
+        // A client that had already half-closed is still served, unless it would have to queue.
         let excused = self.client.ended && phase == Phase::Connect;
         poll_fn(|cx| {
             if let Poll::Ready(value) = wanted.as_mut().poll(cx) {
@@ -113,7 +113,8 @@ impl Waiter for Stream {
                     return Poll::Ready(Err(NoConnection::Aborted(phase)));
                 }
                 if gone {
-                    // A client may say nothing and still want to hear a server's greeting.
+                    // A client may half-close without sending data and still expect the server's
+                    // banner.
                     self.deadline.after(self.client.heard, Some(GRACE));
                     if self.deadline.poll(cx) {
                         return Poll::Ready(Err(NoConnection::Aborted(phase)));

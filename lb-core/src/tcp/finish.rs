@@ -1,4 +1,4 @@
-//! The end of a session: numbers and the log line.
+//! End of a TCP session: statistics and the log line.
 
 use super::session::Stream;
 use crate::exchange::{Cause, Phase};
@@ -6,7 +6,7 @@ use crate::proxy::{Frontend, ProxyCounters};
 use std::time::Instant;
 
 impl Stream {
-    /// Sets how the session ended, unless that is known already.
+    /// Sets the termination state unless it is already set.
     pub(super) fn terminate(&mut self, cause: Cause, phase: Phase) {
         let termination = &mut self.exchange.termination;
         if termination.cause == Cause::Normal {
@@ -15,7 +15,8 @@ impl Stream {
         }
     }
 
-    /// Counts on the frontend, the backend and the server, as far as the session came.
+    /// Applies `count` to the counters of the frontend and listener, and of the backend and server
+    /// if chosen.
     pub(super) fn count(&self, count: impl Fn(&ProxyCounters)) {
         count(self.exchange.frontend.stats.counters.mine());
         self.exchange.session.listener.count(&count);
@@ -27,7 +28,8 @@ impl Stream {
         }
     }
 
-    /// Writes the line of a frontend that asks for nothing that only the end can tell.
+    /// Writes the log line immediately if `option logasap` is set or the format needs no
+    /// end-of-session values.
     pub(super) fn log_early(&mut self) {
         let Frontend { log, options, .. } = &*self.exchange.frontend;
         if (log.early || options.logasap) && log.logger.is_some() {
@@ -54,7 +56,7 @@ impl Stream {
         if let Some(server) = &exchange.server {
             exchange.times.spent(now).count(server.counters.mine());
         }
-        // Logs count what is there besides this session.
+        // Release first: the logged connection counts exclude this session.
         self.in_backend = None;
         let silent = bytes_in == 0 && exchange.frontend.options.dontlognull;
         if !self.logged && !silent {

@@ -1,4 +1,4 @@
-//! A direction of a session: bytes from a sender to a receiver.
+//! One direction of a TCP session: copies or splices bytes from a sender to a receiver.
 
 use super::lend;
 use super::pipe::{self, Pipe};
@@ -9,55 +9,55 @@ use std::io;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 
-/// What a flow did when it was polled.
+/// Progress made by one poll of a flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Moved {
-    /// Bytes were read, or the sender ended.
+    /// Whether data or EOF was read.
     pub(super) read: bool,
-    /// Bytes were written.
+    /// Whether data was written.
     pub(super) wrote: bool,
 }
 
-/// A stream is worth splicing after so many reads of a buffer or more in a row. More than 1 would copy answers of
-/// 100 KB whole, for their last read ends the row.
+/// Number of consecutive full-buffer reads after which splicing starts. A value above 1 would copy
+/// 100 KB responses entirely, because their last read resets the count.
 const RICH_READS: u32 = 1;
-/// A read so small that copying costs less than the pipe.
+/// Read size below which copying is cheaper than splicing.
 const POOR_READ: usize = 4096;
 
-/// Which transport failed.
+/// Operation that failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failed {
-    /// The sender's.
+    /// Reading from the sender.
     Read,
-    /// The receiver's.
+    /// Writing to the receiver.
     Write,
 }
 
-/// Bytes from a sender to a receiver, through a buffer that is there only while it holds some.
+/// One direction of a session. Holds a buffer only while it contains data.
 #[derive(Debug)]
 pub(super) struct Flow {
     buffer: Option<Buffer>,
     size: usize,
-    /// The last read filled the buffer: more is to come, so a larger one pays.
+    /// Whether the last read filled the buffer, which makes a larger buffer worthwhile.
     bulk: bool,
-    /// Most pipes that the process may use for splicing; 0: this flow is copied.
+    /// Process-wide limit on pipes for splicing. 0 disables splicing for this flow.
     pipes: u32,
-    /// Large reads in a row.
+    /// Number of consecutive full-buffer reads.
     rich: u32,
-    /// The pipe, while it holds bytes or is filled.
+    /// Pipe for splicing, held only while in use.
     pipe: Option<Pipe>,
-    /// Nothing is passed on: rules look at what has been read.
+    /// Whether forwarding is suspended while rules inspect the data.
     pub(super) held: bool,
-    /// Nothing more is read.
+    /// Whether reading has ended.
     pub(super) ended: bool,
-    /// The receiver has been told the end.
+    /// Whether the connection to the receiver has been shut down for writing.
     pub(super) shut: bool,
     /// Bytes read from the sender.
     pub(super) total: u64,
 }
 
 impl Flow {
-    /// A flow with buffers of `size` bytes, of which `buffer` may hold some already.
+    /// Creates a flow with buffers of `size` bytes. `buffer` may hold data that was already read.
     pub(super) fn new(size: usize, buffer: Option<Buffer>) -> Self {
         let total = buffer.as_ref().map_or(0, |buffer| buffer.len() as u64);
         let mut flow = Self {
@@ -76,41 +76,41 @@ impl Flow {
         flow
     }
 
-    /// Lets the kernel move the bytes of a long stream, through at most `pipes` pipes of the process.
+    /// Enables splicing of long transfers, with `pipes` as the process-wide pipe limit.
     pub(super) fn splice_through(&mut self, pipes: u32) {
         self.pipes = pipes;
     }
 
-    /// Whether bytes wait for the receiver.
+    /// Returns whether data is waiting to be written to the receiver.
     #[inline]
     pub(super) fn is_pending(&self) -> bool {
         self.pipe.is_some() || self.buffers_some()
     }
 
-    /// Whether the buffer holds bytes.
+    /// Returns whether the buffer holds data.
     #[inline]
     fn buffers_some(&self) -> bool {
         self.buffer.as_ref().is_some_and(|buffer| !buffer.is_empty())
     }
 
-    /// What has been read and not passed on, for rules to look at; to be put back by [`Self::put_back`].
+    /// Takes the unforwarded data for rules to inspect. Return it with [`Self::put_back`].
     pub(super) fn take_buffer(&mut self) -> Buffer {
         self.buffer.take().unwrap_or_else(|| lend::take(self.size))
     }
 
-    /// Puts back what [`Self::take_buffer`] took.
+    /// Restores the buffer taken by [`Self::take_buffer`].
     pub(super) fn put_back(&mut self, buffer: Buffer) {
         self.buffer = Some(buffer);
         self.release();
     }
 
-    /// Whether another read can be done.
+    /// Returns whether the flow is open and has buffer space for another read.
     #[inline]
     pub(super) fn wants_more(&self) -> bool {
         !self.ended && self.buffer.as_ref().is_none_or(|buffer| !buffer.is_full())
     }
 
-    /// Drops what waits.
+    /// Discards the pending data.
     pub(super) fn discard(&mut self) {
         if let Some(buffer) = &mut self.buffer {
             buffer.clear();
@@ -119,7 +119,7 @@ impl Flow {
         self.release();
     }
 
-    /// Moves what can be moved now.
+    /// Transfers as much data as possible without blocking.
     #[inline]
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, from: &mut Io, to: &mut Io) -> Result<Moved, Failed> {
         let mut moved = Moved::default();
@@ -171,8 +171,8 @@ impl Flow {
         Ok(moved)
     }
 
-    /// Moves bytes through a pipe. Falls back to copies, by forgetting that reads were rich, when little comes or there
-    /// is no pipe.
+    /// Splices data through a pipe. Falls back to copying, by resetting the count of full reads, if
+    /// reads are small or no pipe is available.
     fn splice(
         &mut self,
         cx: &mut Context<'_>,
@@ -226,7 +226,7 @@ impl Flow {
         Ok(())
     }
 
-    /// Writes what waits, as far as the receiver takes it.
+    /// Writes buffered data until the receiver blocks. Returns whether anything was written.
     fn write(&mut self, cx: &mut Context<'_>, to: &mut Io) -> io::Result<bool> {
         let mut wrote = false;
         while let Some(buffer) = self.buffer.as_mut().filter(|buffer| !buffer.is_empty()) {
@@ -243,7 +243,7 @@ impl Flow {
         Ok(wrote)
     }
 
-    /// Gives an empty buffer back.
+    /// Returns the buffer to the pool if it is empty.
     #[inline]
     fn release(&mut self) {
         if self.buffer.as_ref().is_some_and(Buffer::is_empty)
@@ -273,7 +273,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
     use tokio::net::UnixStream;
 
-    /// Sends so many bytes at once through a flow that may splice; gives how many went through a pipe.
+    /// Sends `length` bytes through a flow with splicing enabled and returns how many were spliced.
     async fn spliced(length: usize) -> u64 {
         let (mut sender, from) = UnixStream::pair().unwrap();
         let (to, mut receiver) = UnixStream::pair().unwrap();

@@ -1,4 +1,4 @@
-//! Content rules: they run again with every byte that comes until they know enough (manual 4.2
+//! Content rules, which are re-evaluated as data arrives until they reach a verdict (manual 4.2
 //! "tcp-request content").
 
 use super::relay::Relay;
@@ -11,19 +11,19 @@ use std::future::poll_fn;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// What content rules say of a session.
+/// Outcome of a session's content rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Inspected {
-    /// The session goes on.
+    /// The session continues in TCP mode.
     Passed,
-    /// The session goes on as HTTP.
+    /// The session is upgraded to HTTP.
     Http,
-    /// The session is refused, and all is counted.
+    /// The session is rejected, and the counters are already updated.
     Refused,
 }
 
 impl Stream {
-    /// Runs content rules on the client's bytes, waiting for more of them as long as `delay` lets.
+    /// Runs content rules on the client's data, waiting up to `delay` for more.
     pub(super) async fn inspect(
         &mut self,
         rules: &Ruleset,
@@ -47,7 +47,7 @@ impl Stream {
             if let Some(verdict) = rules.inspect(&mut self.exchange) {
                 break verdict;
             }
-            // The delay runs from the first rule that had to wait.
+            // The delay starts when a rule first needs more data.
             until = until.or_else(|| now.checked_add(delay.unwrap_or_default()));
             self.await_client(until).await;
             if self.deadline.was_cut() {
@@ -69,8 +69,8 @@ impl Stream {
         }
     }
 
-    /// Runs response rules on the server's bytes, none of which are passed on before the verdict. What the client
-    /// sends goes on meanwhile.
+    /// Runs response rules on the server's data, which is held back until the verdict. The client's
+    /// data is still forwarded meanwhile.
     pub(super) async fn inspect_response(&mut self, backend: &Backend, relay: &mut Relay, server: &mut Io) {
         let rules = &backend.rules.tcp_response_content;
         let delay = backend.response_delay.filter(|delay| !delay.is_zero());
@@ -103,7 +103,7 @@ impl Stream {
         relay.down.flow.held = false;
         match verdict {
             Verdict::Continue | Verdict::Accept => {}
-            // The server is closed; what it has sent goes on.
+            // Close the server side, but forward the data already received.
             Verdict::Close => {
                 relay.up.kill();
                 relay.down.flow.ended = true;
@@ -123,12 +123,12 @@ impl Stream {
     fn refuse_request(&mut self) {
         self.exchange.termination = Default::default();
         self.terminate(Cause::Proxy, Phase::Request);
-        // As HAProxy counts: never on the backend.
+        // As in HAProxy, this is never counted on the backend.
         self.exchange.frontend.stats.counters.mine().dreq.inc();
         self.exchange.session.listener.count(|counters| counters.dreq.inc());
     }
 
-    /// Waits until there is more to look at: bytes, an end, a failure, a time-out.
+    /// Waits for data, EOF or an error from the client, or for a timeout.
     async fn await_client(&mut self, until: Option<Instant>) {
         let patience = self.exchange.frontend.timeouts.client.filter(|patience| !patience.is_zero());
         poll_fn(|cx| {
@@ -149,13 +149,14 @@ impl Stream {
         .await;
     }
 
-    /// Takes what the client has sent so far, without waiting.
+    /// Reads any available client data without waiting.
     pub(super) fn look_at_client(&mut self) {
         let mut cx = Context::from_waker(std::task::Waker::noop());
         self.poll_client(&mut cx);
     }
 
-    /// Reads from the client what fits; true: something came, its end or failure included.
+    /// Reads from the client until the buffer is full. Returns whether there was data, EOF or an
+    /// error.
     pub(super) fn poll_client(&mut self, cx: &mut Context<'_>) -> bool {
         let mut came = false;
         let Some(peeked) = &mut self.exchange.peeked else { return false };

@@ -1,16 +1,16 @@
-//! Buffers that a thread lends to its sessions: one that is idle holds none.
+//! Per-thread buffer pool for TCP sessions. An idle session holds no buffer.
 
 use crate::net::Buffer;
 use std::cell::RefCell;
 
-/// Most buffers that lie ready on one thread.
+/// Maximum number of pooled buffers per thread.
 const KEPT: usize = 64;
 
 thread_local! {
     static FREE: RefCell<Vec<Buffer>> = const { RefCell::new(Vec::new()) };
 }
 
-/// An empty buffer of `size` bytes.
+/// Takes an empty buffer of `size` bytes.
 #[inline]
 pub(super) fn take(size: usize) -> Buffer {
     match FREE.with_borrow_mut(Vec::pop) {
@@ -19,7 +19,7 @@ pub(super) fn take(size: usize) -> Buffer {
     }
 }
 
-/// Gives a buffer back; what is in it is lost.
+/// Returns a buffer to the pool, discarding its contents.
 #[inline]
 pub(super) fn give(mut buffer: Buffer) {
     buffer.clear();
@@ -30,7 +30,7 @@ pub(super) fn give(mut buffer: Buffer) {
     });
 }
 
-/// Gives memory back to the system. Called about once a second.
+/// Frees half of the pooled buffers. Called about once a second.
 pub(crate) fn trim() {
     FREE.with_borrow_mut(|free| {
         let half = free.len() / 2;

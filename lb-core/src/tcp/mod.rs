@@ -1,8 +1,9 @@
-//! `mode tcp`: a stream of bytes in each direction, with rules that look at the first of them.
+//! `mode tcp`: relays a byte stream in each direction, after content rules have inspected the first
+//! bytes.
 //!
-//! `session` is the task of one connection: `inspect` runs content rules on bytes that are kept for the server,
-//! `connect` gets a connection to one, `relay` moves bytes both ways until both sides have ended, `finish` counts and
-//! logs. An idle session holds no buffer.
+//! `session` is the task of one connection. `inspect` runs content rules on the buffered bytes,
+//! `connect` obtains a server connection, `relay` copies data until both sides have closed, and
+//! `finish` updates counters and logs. An idle session holds no buffer.
 
 mod connect;
 mod finish;

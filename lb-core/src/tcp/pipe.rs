@@ -1,4 +1,4 @@
-//! Pipes that long streams are spliced through: kept by each thread, bounded for the process (`maxpipes`).
+//! Pipes for splicing, pooled per thread and limited per process (`maxpipes`).
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::unistd::pipe2;
@@ -6,23 +6,23 @@ use std::cell::RefCell;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// What a pipe is asked to hold; where the system allows less, it keeps its own size.
+/// Requested pipe capacity. If the kernel refuses it, the pipe keeps its default size.
 pub(super) const SIZE: usize = 256 * 1024;
 
-/// Most idle pipes that one thread keeps.
+/// Maximum number of idle pipes per thread.
 const KEPT: usize = 16;
 
-/// Pipes of the process, idle ones included.
+/// Number of open pipes in the process, including idle ones.
 static OPEN: AtomicU32 = AtomicU32::new(0);
 
-/// Pipes that lie ready.
+/// Number of idle pipes in the process.
 static READY: AtomicU32 = AtomicU32::new(0);
 
 thread_local! {
     static FREE: RefCell<Vec<Pipe>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A pipe, and how many bytes it holds.
+/// A pipe and the number of bytes in it.
 #[derive(Debug)]
 pub(super) struct Pipe {
     read: OwnedFd,
@@ -31,12 +31,12 @@ pub(super) struct Pipe {
 }
 
 impl Pipe {
-    /// The end that bytes come out of.
+    /// Returns the read end.
     pub(super) fn exit(&self) -> BorrowedFd<'_> {
         self.read.as_fd()
     }
 
-    /// The end that bytes go into.
+    /// Returns the write end.
     pub(super) fn entry(&self) -> BorrowedFd<'_> {
         self.write.as_fd()
     }
@@ -48,7 +48,7 @@ impl Drop for Pipe {
     }
 }
 
-/// An empty pipe; none when the process has `most` already, or the system gives no more.
+/// Takes an empty pipe. Returns `None` if the process already has `most` pipes or `pipe2` fails.
 pub(super) fn take(most: u32) -> Option<Pipe> {
     if let Some(pipe) = FREE.with_borrow_mut(Vec::pop) {
         READY.fetch_sub(1, Ordering::Relaxed);
@@ -57,7 +57,7 @@ pub(super) fn take(most: u32) -> Option<Pipe> {
     OPEN.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |open| (open < most).then(|| open + 1)).ok()?;
     match pipe2(OFlag::O_NONBLOCK | OFlag::O_CLOEXEC) {
         Ok((read, write)) => {
-            // A smaller one works as well.
+            // Ignore failure: a smaller pipe also works.
             let _ = fcntl(&write, FcntlArg::F_SETPIPE_SZ(SIZE as i32));
             Some(Pipe { read, write, held: 0 })
         }
@@ -68,13 +68,13 @@ pub(super) fn take(most: u32) -> Option<Pipe> {
     }
 }
 
-/// How many pipes are in use, and how many lie ready.
+/// Returns the numbers of pipes in use and idle.
 pub(crate) fn count() -> (u32, u32) {
     let ready = READY.load(Ordering::Relaxed);
     (OPEN.load(Ordering::Relaxed).saturating_sub(ready), ready)
 }
 
-/// Gives a pipe back; one that still holds bytes is closed.
+/// Returns a pipe to the pool, or closes it if it still holds data.
 pub(super) fn give(pipe: Pipe) {
     if pipe.held == 0 {
         FREE.with_borrow_mut(|free| {

@@ -1,7 +1,8 @@
-//! Both directions of a session until both sides have ended: half-closed sides, time-outs, how it ended.
+//! Relays both directions of a TCP session until both sides have closed, handling half-closes and
+//! timeouts.
 //!
-//! Each direction has two clocks, one for its sender and one for its receiver, as HAProxy's channels have: what is
-//! written to a side is a sign of life of that side as well, unless `option independent-streams` says otherwise.
+//! Like HAProxy's channels, each direction has a read timer and a write timer. A write to a side
+//! also counts as activity of that side, unless `option independent-streams` is set.
 
 use super::flow::{Failed, Flow};
 use crate::clock;
@@ -13,31 +14,32 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// Which of the two parties.
+/// Client or server side of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
     Client,
     Server,
 }
 
-/// What `timeout ...` lines say for a relay.
+/// Timeout settings of a relay.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Patience {
-    /// `timeout client`, or `timeout tunnel`.
+    /// `timeout tunnel` if set, otherwise `timeout client`.
     pub(super) client: Option<Duration>,
-    /// `timeout server`, or `timeout tunnel`.
+    /// `timeout tunnel` if set, otherwise `timeout server`.
     pub(super) server: Option<Duration>,
-    /// `timeout client-fin`.
+    /// `timeout client-fin`, for a half-closed client connection.
     pub(super) client_fin: Option<Duration>,
-    /// `timeout server-fin`.
+    /// `timeout server-fin`, for a half-closed server connection.
     pub(super) server_fin: Option<Duration>,
-    /// `timeout tunnel` is in force.
+    /// Whether `timeout tunnel` applies.
     pub(super) tunnel: bool,
-    /// `option independent-streams` of client and server: what is written to them is no sign of life of theirs.
+    /// `option independent-streams` for the client and the server: writes to that side do not
+    /// refresh its read timer.
     pub(super) independent: (bool, bool),
 }
 
-/// A direction with its clocks.
+/// One direction of the relay with its read and write timers.
 #[derive(Debug)]
 pub(super) struct Lane {
     pub(super) flow: Flow,
@@ -45,7 +47,7 @@ pub(super) struct Lane {
     write: Clock,
 }
 
-/// How long one waits, and since when.
+/// Inactivity timer: the time of the last activity and the timeout.
 #[derive(Clone, Copy, Debug)]
 struct Clock {
     since: Instant,
@@ -82,7 +84,7 @@ impl Lane {
         }
     }
 
-    /// The earliest moment at which a clock runs out.
+    /// Returns the earliest expiry of the active timers.
     fn at(&self) -> Option<Instant> {
         let read = if self.flow.wants_more() { self.read.at() } else { None };
         let write =
@@ -90,7 +92,7 @@ impl Lane {
         earlier(read, write)
     }
 
-    /// Ends both halves of it; what waits is dropped.
+    /// Ends both reading and writing, and discards pending data.
     pub(super) fn kill(&mut self) {
         self.flow.ended = true;
         self.flow.shut = true;
@@ -98,28 +100,29 @@ impl Lane {
     }
 }
 
-/// What ended a session early, and on whose account.
+/// Error or timeout that ended a session early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Incident {
     pub(super) cause: Cause,
-    /// A transport failed; else a time-out.
+    /// Side whose connection failed. `None` for a timeout or kill.
     pub(super) failed: Option<Side>,
 }
 
-/// A session that is connected.
+/// Relay state of a connected TCP session.
 pub(super) struct Relay {
-    /// From the client.
+    /// Client-to-server direction.
     pub(super) up: Lane,
-    /// From the server.
+    /// Server-to-client direction.
     pub(super) down: Lane,
     patience: Patience,
-    /// What went wrong first.
+    /// First error or timeout.
     pub(super) incident: Option<Incident>,
-    /// The server has failed, which may come after another incident.
+    /// Whether the server connection failed, possibly after an earlier incident.
     pub(super) server_failed: bool,
-    /// While the server's bytes are held: when their inspection ends whatever they are.
+    /// Deadline of response inspection, while the server's data is held back.
     pub(super) until: Option<Instant>,
-    /// Whether the server's side was ended from outside, which ends both.
+    /// Records whether a server state change killed the server connection, which ends both
+    /// directions.
     pub(super) severed: Option<Arc<Severed>>,
     pub(super) meter: Meter,
 }
@@ -138,8 +141,8 @@ impl Relay {
         }
     }
 
-    /// Relays until both sides have ended, or, while the server's bytes are held, until there is more of them to
-    /// look at.
+    /// Relays until both sides have closed. During response inspection, returns as soon as the
+    /// server has sent more data.
     pub(super) async fn run(
         &mut self,
         client: &mut Io,
@@ -213,7 +216,7 @@ impl Relay {
         }
     }
 
-    /// Winds the clocks of those who gave a sign of life.
+    /// Restarts the timers of the sides that were active.
     fn note(&mut self, sent: super::flow::Moved, received: super::flow::Moved, now: Instant) {
         let (client, server) = self.patience.independent;
         if sent.read || (received.wrote && !client) {
@@ -230,7 +233,7 @@ impl Relay {
         }
     }
 
-    /// Tells receivers that their sender has ended, once they have all of its bytes.
+    /// Propagates each sender's EOF to its receiver once all pending data is written.
     fn pass_ends(&mut self, cx: &mut Context<'_>, client: &mut Io, server: &mut Io) {
         let is_open = |flow: &Flow| !flow.ended && !flow.shut;
         if is_open(&self.up.flow) && is_open(&self.down.flow) {
@@ -238,7 +241,7 @@ impl Relay {
         }
         for _ in 0..2 {
             if self.up.flow.ended && !self.up.flow.shut && !self.up.flow.is_pending() {
-                // A side that does not take the end is gone, which the next read tells.
+                // If the shutdown fails, the peer is gone and the next read reports that.
                 let _ = server.poll_shutdown(cx);
                 self.shut(Side::Server);
             }
@@ -247,13 +250,13 @@ impl Relay {
                 let _ = client.poll_shutdown(cx);
                 self.shut(Side::Client);
             }
-            // Nobody reads for a receiver that takes no more.
+            // Stop reading in a direction whose receiver is shut down.
             self.up.flow.ended |= self.up.flow.shut;
             self.down.flow.ended |= self.down.flow.shut;
         }
     }
 
-    /// A side was told the end: from now on the `-fin` patience holds for it.
+    /// Marks `side` as shut down for writing and switches it to its `-fin` timeout.
     fn shut(&mut self, side: Side) {
         let Patience { client_fin, server_fin, tunnel, .. } = self.patience;
         let (fin, other_fin) = match side {
@@ -270,14 +273,14 @@ impl Relay {
         }
     }
 
-    /// A side's transport is gone. The other gets what is on its way to it.
+    /// Handles a read error on `side`. Data already read from it is still delivered.
     fn lost(&mut self, side: Side) {
         self.refused(side);
         let (_, from) = self.lanes(side);
         from.flow.ended = true;
     }
 
-    /// A side takes no more bytes; it may have sent some that are still to be read.
+    /// Handles a write error on `side`. Data that it has sent can still be read.
     fn refused(&mut self, side: Side) {
         let (to, _) = self.lanes(side);
         to.kill();
@@ -286,7 +289,7 @@ impl Relay {
         self.incident.get_or_insert(Incident { cause, failed: Some(side) });
     }
 
-    /// The lane to a side, and the one from it.
+    /// Returns the directions towards and from `side`, in that order.
     fn lanes(&mut self, side: Side) -> (&mut Lane, &mut Lane) {
         match side {
             Side::Client => (&mut self.down, &mut self.up),
@@ -294,7 +297,8 @@ impl Relay {
         }
     }
 
-    /// Ends what a clock ran out for. The order is HAProxy's, for the log shows the first only.
+    /// Ends the directions whose timers have expired. Uses HAProxy's order, because the log only
+    /// shows the first timeout.
     fn expire(&mut self, now: Instant) {
         let lanes = [
             (&mut self.up, Cause::ClientTimeout, Cause::ServerTimeout),

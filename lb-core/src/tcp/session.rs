@@ -23,36 +23,36 @@ use std::sync::Arc;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// One TCP session.
+/// State of one TCP session.
 pub(super) struct Stream {
     pub(super) io: Io,
     pub(super) deadline: Deadline,
     pub(super) plan: Arc<Plan>,
     pub(super) exchange: Exchange,
     pub(super) client: ClientSide,
-    /// Counts the session among its backend's.
+    /// Guard that counts the session in its backend's current sessions.
     pub(super) in_backend: Option<InBackend>,
-    /// Lets operators see and end it.
+    /// Session table entry that lets operators list and kill the session.
     pub(super) entry: Entry,
-    /// Has the task woken at every change of phase.
+    /// Registration that wakes the task on every change of the process phase.
     woken: Woken,
-    /// The log line is written.
+    /// Whether the log line has been written.
     pub(super) logged: bool,
     pub(super) meter: Meter,
 }
 
-/// What is known of the client's side until it is relayed.
+/// State of the client connection before relaying starts.
 #[derive(Debug)]
 pub(super) struct ClientSide {
-    /// The client has ended its side.
+    /// Whether the client has closed its sending side.
     pub(super) ended: bool,
-    /// The last sign of life.
+    /// Time of the client's last activity.
     pub(super) heard: Instant,
 }
 
 /// Starts the task of an accepted connection.
 pub fn spawn(arrival: Arrival) {
-    // A task keeps its arguments' place to its end.
+    // Boxed because a task reserves space for its arguments for its whole lifetime.
     tokio::spawn(run(Box::new(arrival)));
 }
 
@@ -62,19 +62,19 @@ async fn run(arrival: Box<Arrival>) {
     let Arrival { io, deadline, session, plan, frontend, counted, tenure } = *arrival;
     let generation = plan.generation;
     let Some(session) = session else { return };
-    // On the heap: it moves no more, and the task's own state stays small.
+    // Boxed to avoid moves and to keep the task's state small.
     let mut stream = Box::new(Stream::new(io, deadline, session, plan, frontend, woken));
     let served = {
         let served = pin!(stream.serve());
         on_plan(generation, tenure.as_ref(), served).await
     };
     match served {
-        // On the heap, too: most sessions never come here.
+        // Boxed because most sessions are never upgraded to HTTP.
         Some(true) => Box::pin(stream.into_client().serve(tenure)).await,
         Some(false) => {}
         None => {
             if tenure.is_some_and(|tenure| tenure.is_over()) {
-                // What was passed on so far must not look like all of it.
+                // Reset the connection so that a truncated stream does not appear complete.
                 stream.io.reset_on_close();
             }
         }
@@ -82,14 +82,14 @@ async fn run(arrival: Box<Arrival>) {
     drop(counted);
 }
 
-/// What content rules and the choice of a backend lead to.
+/// Result of content rules and backend selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Routed {
-    /// To a server, byte by byte.
+    /// Relay the session to a server.
     Relayed,
-    /// To HTTP.
+    /// Upgrade the session to HTTP.
     Http,
-    /// Nowhere: the session is over.
+    /// The session has ended.
     Over,
 }
 
@@ -126,7 +126,8 @@ impl Stream {
         }
     }
 
-    /// Serves the session; true: it goes on as an HTTP client's connection, and nothing has been told of it.
+    /// Serves the session. Returns `true` if it is upgraded to HTTP, in which case nothing has been
+    /// logged or traced.
     async fn serve(&mut self) -> bool {
         match self.route().await {
             Routed::Relayed => self.forward().await,
@@ -140,7 +141,7 @@ impl Stream {
         false
     }
 
-    /// The connection of an HTTP client who has sent so much already.
+    /// Converts the session into an HTTP client connection, keeping the data already received.
     fn into_client(self: Box<Self>) -> Client {
         let Self { io, mut deadline, plan, mut exchange, woken, .. } = *self;
         deadline.watch(Mark::default());
@@ -149,7 +150,7 @@ impl Stream {
         Client::of(io, deadline, session, plan, woken, received).after(prelude)
     }
 
-    /// Runs the rules up to the choice of the backend, and its rules.
+    /// Runs the frontend's rules, selects the backend and runs the backend's rules.
     async fn route(&mut self) -> Routed {
         let frontend = Arc::clone(&self.exchange.frontend);
         if !frontend.filters.is_empty() {
@@ -192,7 +193,8 @@ impl Stream {
         }
     }
 
-    /// Has the session go on as HTTP, or end where its `bind` line forbids that: by this cause.
+    /// Upgrades the session to HTTP, or ends it with the cause `forbidden` if its `bind` line
+    /// disallows that.
     fn upgraded(&mut self, forbidden: Cause) -> Routed {
         if !self.exchange.session.listener.stays_tcp {
             return Routed::Http;
@@ -201,7 +203,7 @@ impl Stream {
         Routed::Over
     }
 
-    /// Counts the session among those of its backend.
+    /// Assigns the backend and counts the session there.
     fn enter(&mut self, backend: &Arc<Backend>) {
         self.exchange.enter(Arc::clone(backend));
         self.in_backend = Some(InBackend::new(Arc::clone(backend)));
@@ -211,7 +213,7 @@ impl Stream {
         counters.sess_rate.add(1, clock::at(self.exchange.times.began));
     }
 
-    /// The client failed or timed out while its bytes were inspected.
+    /// Returns whether the client failed or timed out during inspection, and counts that.
     fn client_lost(&mut self) -> bool {
         let cause = self.exchange.termination.cause;
         if !matches!(cause, Cause::Client | Cause::ClientTimeout) {
@@ -223,7 +225,7 @@ impl Stream {
         true
     }
 
-    /// Connects to a server of the backend and relays.
+    /// Connects to a server of the backend and relays the session.
     async fn forward(&mut self) {
         let Some(backend) = self.exchange.backend.clone() else { return };
         self.exchange.passes(&[
@@ -285,7 +287,7 @@ impl Stream {
         }
     }
 
-    /// What the relay's end means for counters and the log.
+    /// Updates the counters and termination state from the finished relay.
     fn conclude(&mut self, relay: &Relay) {
         self.meter = relay.meter;
         self.exchange.bytes_in = relay.up.flow.total;
@@ -310,7 +312,7 @@ impl Stream {
     }
 }
 
-/// `option independent-streams`.
+/// Returns whether `option independent-streams` is set.
 fn is_independent(options: &Options) -> bool {
     options.others.iter().any(|(name, _)| *name == "option independent-streams")
 }
