@@ -1,31 +1,32 @@
-//! From the fields of a header block to a response: what RFC 9113 section 8.3.2 asks for, and what HAProxy makes of it.
+//! Builds a response from the fields of a header block, following RFC 9113 section 8.3.2 and
+//! HAProxy.
 
 use super::ask::Tunnel;
 use super::request::{is_name, is_value, length};
 use crate::http::header::{HeaderId, Headers, Span};
 use crate::http::message::{Framing, Response, Version};
 
-/// Collects the fields of one block.
+/// Validates and collects the fields of one response header block.
 #[derive(Default)]
 pub(super) struct Scan {
     status: Option<Span>,
-    /// Headers have begun.
+    /// Whether a regular header was seen, after which pseudo-headers are invalid.
     headers: bool,
     length: Option<u64>,
     malformed: bool,
 }
 
-/// What a response's head says of what follows.
+/// Kind of frame expected after a response head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Follows {
-    /// Another head: this one is informational.
+    /// Another head, because this one is informational.
     Head,
-    /// So many bytes of data, where that is known.
+    /// The body, with its length if known.
     Data(Option<u64>),
 }
 
 impl Scan {
-    /// Takes a field.
+    /// Processes one decoded field.
     #[inline]
     pub(super) fn see(&mut self, headers: &mut Headers, name: Span, value: Span) {
         self.malformed |= !self.takes(headers, name, value);
@@ -60,8 +61,8 @@ impl Scan {
         true
     }
 
-    /// Makes the response whole, whose headers have been stored. `ends`: it has no body; `silent`: it answers a HEAD. None: it
-    /// is no response.
+    /// Completes the response, whose headers are already stored. `ends` is the END_STREAM flag and
+    /// `silent` marks a response to HEAD. Returns `None` if it is malformed.
     pub(super) fn finish(
         self,
         response: &mut Response,
@@ -77,7 +78,7 @@ impl Scan {
             return None;
         }
         let said = digits[0] * 100 + digits[1] * 10 + digits[2];
-        // Agreement to another protocol reads as a switch does in HTTP/1 (RFC 8441 section 5).
+        // A successful extended CONNECT maps to HTTP/1's 101 (RFC 8441 section 5).
         let switched = match tunnel {
             Tunnel::Protocol(name) if said == 200 => Some(name),
             _ => None,
@@ -95,7 +96,7 @@ impl Scan {
             _ if switched.is_some() || agreed => (Framing::None, Follows::Data(None)),
             _ if status < 200 => (Framing::None, Follows::Head),
             _ if silent || matches!(status, 204 | 304) => (Framing::None, Follows::Data(Some(0))),
-            // Data that were announced do not come.
+            // The stream ends although `content-length` announces a body.
             Some(1..) if ends => return None,
             Some(0) => (Framing::None, Follows::Data(Some(0))),
             Some(length) => (Framing::Length(length), Follows::Data(Some(length))),
@@ -124,7 +125,7 @@ mod tests {
         Some((response.status, response.framing, follows))
     }
 
-    /// As HAProxy 3.2 has them.
+    /// Expected results match HAProxy 3.2.
     #[test]
     fn what_two_parties_could_read_differently_is_no_response() {
         let read = |fields: &[(&str, &str)], ends| read(fields, &Tunnel::None, ends);

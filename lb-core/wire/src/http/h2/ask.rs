@@ -1,24 +1,24 @@
-//! Header blocks of requests that lb sends itself (RFC 9113 section 8.3.1), as HAProxy has them.
+//! Encodes the header blocks of outgoing requests (RFC 9113 section 8.3.1), as HAProxy does.
 
 use super::encode::{field, integer, text};
 use crate::http::h1::{Frame, digits};
 use crate::http::header::{HeaderId, list_elements};
 use crate::http::message::{Method, Request, path_start};
 
-/// How the connection is to go on behind an answer that agrees.
+/// Kind of tunnel that a request opens if it succeeds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum Tunnel {
-    /// As a message.
+    /// No tunnel: a regular request.
     #[default]
     None,
-    /// As bytes for whom `CONNECT` names.
+    /// A byte tunnel to the target of `CONNECT`.
     Connect,
-    /// In another protocol (RFC 8441).
+    /// A switch to the named protocol by extended CONNECT (RFC 8441).
     Protocol(Box<[u8]>),
 }
 
 impl Tunnel {
-    /// What a request asks for.
+    /// Returns the kind of tunnel that `request` is for.
     pub(super) fn of(request: &Request) -> Self {
         if request.method == Method::Connect {
             return Self::Connect;
@@ -32,13 +32,13 @@ impl Tunnel {
     }
 }
 
-/// A field whose name has a number.
+/// Writes a literal field whose name is an index into the static table.
 fn known(name: usize, value: &[u8], out: &mut Vec<u8>) {
     integer(0, 4, name, out);
     text(value, out);
 }
 
-/// The head of a request. Fields that are about an HTTP/1 connection stay behind, and `Host` where the target says the same.
+/// Encodes a request head. Omits connection-specific headers, and `Host` if `:authority` is sent.
 pub(super) fn request(request: &Request, tunnel: &Tunnel, out: &mut Vec<u8>) {
     let target = request.target();
     let mut authority = None;
@@ -99,7 +99,7 @@ fn headers(request: &Request, names_authority: bool, out: &mut Vec<u8>) {
             | HeaderId::Upgrade => {}
             HeaderId::Host if names_authority => {}
             HeaderId::Te => {
-                // Of what HTTP/1 may say there only this goes on.
+                // HTTP/2 only allows `te: trailers`.
                 if list_elements(value).any(|coding| coding.eq_ignore_ascii_case(b"trailers")) {
                     field(name, b"trailers", out);
                 }
@@ -137,7 +137,7 @@ mod tests {
         read(&out)
     }
 
-    /// As HAProxy 3.2 sends them.
+    /// Expected fields are those that HAProxy 3.2 sends.
     #[test]
     fn requests_of_both_versions() {
         let none = Framing::None;

@@ -1,4 +1,4 @@
-//! Requests that lb sends on a connection to a server, and what the server answers.
+//! Client role of HTTP/2: sending requests to a server and receiving its responses.
 
 use super::answer::{Follows, Scan};
 use super::ask::{self, Tunnel};
@@ -13,39 +13,40 @@ use crate::http::message::{Method, Request, Response};
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-/// Heads of one answer that may wait to be read: more are informational ones without an end.
+/// Maximum number of unread response heads per stream, to bound a flood of 1xx responses.
 const HEADS: usize = 16;
-/// Messages whose memory a connection keeps.
+/// Maximum number of `Response` allocations that a connection keeps for reuse.
 const SPARE: usize = 4;
-/// The last number that a stream may have.
+/// Highest valid stream ID.
 const LAST: u32 = 0x7fff_ffff;
 
-/// Why there is no answer.
+/// Reason why a stream received no response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Unanswered {
-    /// The stream or its connection has ended.
+    /// The stream was reset or its connection was lost.
     #[default]
     Lost,
-    /// The server has not begun with the request, which may be sent again.
+    /// The server did not process the request, so it can be retried.
     Refused,
-    /// What came is no answer.
+    /// The response is malformed.
     Malformed,
 }
 
-/// What is known of a request that lb has sent.
+/// State of a request that lb has sent.
 #[derive(Debug, Default)]
 pub(super) struct Asked {
     heads: VecDeque<Response>,
     tunnel: Tunnel,
-    /// The request is a HEAD.
+    /// Whether the request method is HEAD.
     silent: bool,
-    /// The head of its final answer has come.
+    /// Whether the final response head has arrived.
     pub(super) answered: bool,
     why: Unanswered,
 }
 
 impl State {
-    /// The server has ended the stream. An answer that is whole stays so: only the rest of its request is of no use.
+    /// Handles a reset by the peer. A complete response stays valid; only the rest of the request
+    /// is abandoned.
     pub(super) fn stop(&mut self, code: u32) {
         self.finished = true;
         if self.ended && self.asked.is_some() {
@@ -57,7 +58,7 @@ impl State {
         self.abort();
     }
 
-    /// The request may be sent again.
+    /// Marks the request as unprocessed, so that it can be retried.
     fn refuse(&mut self) {
         if let Some(asked) = &mut self.asked {
             asked.why = Unanswered::Refused;
@@ -66,7 +67,7 @@ impl State {
 }
 
 impl Connection {
-    /// A connection to a server, which hears of lb first.
+    /// Creates a client connection to a server and queues the preface.
     pub(super) fn to_server(limits: Limits) -> Self {
         let mut connection = Self::new(limits);
         connection.asks = true;
@@ -77,14 +78,16 @@ impl Connection {
         connection
     }
 
-    /// A connection to a server that has connected to lb, and says hello as a client does.
+    /// Creates a reverse HTTP connection opened by a server, which sends the client preface
+    /// although lb sends the requests.
     pub(super) fn from_server(limits: Limits) -> Self {
         let mut connection = Self::new(limits);
         connection.asks = true;
         connection
     }
 
-    /// A connection that lb has made to a client, who hears of lb first.
+    /// Creates a reverse HTTP connection opened by lb, which sends the client preface but receives
+    /// the requests.
     pub(super) fn to_client(limits: Limits) -> Self {
         let mut connection = Self::new(limits);
         connection.greeted.0 = true;
@@ -92,12 +95,12 @@ impl Connection {
         connection
     }
 
-    /// The other side has said hello.
+    /// Returns whether the peer's initial SETTINGS frame has arrived.
     pub fn is_greeted(&self) -> bool {
         self.greeted.1
     }
 
-    /// How many more requests may run on it now.
+    /// Returns how many more streams can be opened now.
     pub fn room(&self) -> usize {
         let total = match self.limits.total {
             0 => u32::MAX,
@@ -110,7 +113,8 @@ impl Connection {
         at_once.saturating_sub(self.streams.len()).min(total as usize)
     }
 
-    /// Ready when the request may be sent. One for another protocol waits until the server has said what it allows.
+    /// Returns `Ready` when the request may be sent. An upgrade request waits for the server's
+    /// SETTINGS.
     pub(super) fn poll_ready(&mut self, slot: usize, cx: &Context<'_>, request: &Request) -> Poll<()> {
         match self.streams.get_mut(slot) {
             Some(state) if !self.greeted.1 && !state.is_aborted() && request.headers.upgrades() => {
@@ -121,7 +125,7 @@ impl Connection {
         }
     }
 
-    /// A place for a request; none: there is no room.
+    /// Allocates a stream slot for a request, or returns `None` if no stream can be opened.
     pub(super) fn open(&mut self) -> Option<usize> {
         if self.room() == 0 {
             return None;
@@ -132,12 +136,14 @@ impl Connection {
         Some(self.streams.insert(state))
     }
 
-    /// Sends a request's head; `ends`: it has no body. False: this server cannot be asked for that.
+    /// Sends a request head; `ends` means that it has no body. Returns `false` if the request
+    /// cannot be expressed for this server.
     pub(super) fn send_request(&mut self, slot: usize, request: &Request, ends: bool) -> bool {
         let id = if self.latest == 0 { 1 } else { self.latest + 2 };
         let (is_over, window) = (self.left.is_some() || self.failed || id > LAST, self.allowed.window);
         let tunnel = Tunnel::of(request);
-        // What asks for another protocol has no body before the answer, and not every server knows it (RFC 8441 section 3).
+        // Extended CONNECT allows no body before the response and needs server support (RFC 8441
+        // section 3).
         if matches!(tunnel, Tunnel::Protocol(_)) && !(ends && self.allowed.protocols) {
             return false;
         }
@@ -159,7 +165,7 @@ impl Connection {
         true
     }
 
-    /// The next head of the answer, in `response`, once it has come.
+    /// Polls for the next response head and stores it in `response`.
     pub(super) fn poll_answer(
         &mut self,
         slot: usize,
@@ -188,7 +194,7 @@ impl Connection {
         Poll::Ready(Ok(connection))
     }
 
-    /// A header block of an answer: a head, or trailers.
+    /// Processes a header block from the server: a response head or trailers.
     pub(super) fn take_answer(&mut self, id: u32, ends: bool, block: &[u8]) -> Result<(), Code> {
         if id > self.latest || id.is_multiple_of(2) {
             return Err(Code::Protocol);
@@ -222,7 +228,7 @@ impl Connection {
         Ok(())
     }
 
-    /// The server takes no more requests; those behind the last that it names may be sent again.
+    /// Processes GOAWAY from the server. Requests after its last stream ID can be retried.
     pub(super) fn take_leave(&mut self, payload: &[u8]) -> Result<(), Code> {
         let Some((last, _)) = payload.split_first_chunk().filter(|(_, rest)| rest.len() >= 4) else {
             return Err(Code::FrameSize);
@@ -236,14 +242,14 @@ impl Connection {
         Ok(())
     }
 
-    /// Data have come: from now on there is room for those of many streams.
+    /// Enlarges the connection window when DATA arrives, if several streams may need it.
     pub(super) fn make_room(&mut self) {
         if self.asks || self.streams.len() > 1 {
             self.share_room();
         }
     }
 
-    /// Has the connection's own window hold back nobody whom a stream's does not.
+    /// Enlarges the connection window once, so that only the stream windows limit the peer.
     pub(super) fn share_room(&mut self) {
         if !std::mem::replace(&mut self.is_roomy, true) {
             // The streams' own windows bound the memory, even if all their readers stall.

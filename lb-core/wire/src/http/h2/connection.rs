@@ -1,4 +1,4 @@
-//! A connection and its streams: of a client, or to a server.
+//! State of an HTTP/2 connection and its streams, with a client or a server.
 
 use super::decode::Decoder;
 use super::frame::{Code, GOAWAY, MOST, PAYLOAD, RST_STREAM, WINDOW, WINDOW_UPDATE, numbers};
@@ -12,85 +12,88 @@ use slab::Slab;
 use std::collections::VecDeque;
 use std::task::Waker;
 
-/// Bytes that may wait to be sent before no more is read or written.
+/// Amount of pending output, in bytes, at which streams stop writing and a client is no longer
+/// read.
 const ROOM: usize = 65_536;
 
-/// The most memory for answers that a connection keeps while it is idle.
+/// Maximum capacity of the output buffer that an idle connection keeps.
 const SMALL: usize = 512;
 
-/// Streams that were ended here and that a connection remembers: what was on its way to them breaks no rule.
+/// Number of locally reset streams to remember, so that frames still in flight for them are not
+/// treated as errors.
 const ENDED: usize = 128;
 
-/// Where a request has come from, and what its head says of its connection; none: it is to be answered with 400.
+/// Slot of a new stream, and the connection options of its request, or `None` if it must get a 400.
 pub type Opened = (usize, Option<h1::Connection>);
 
-/// What has become of some bytes.
+/// Result of processing received bytes.
 #[derive(Debug, Default)]
 pub struct Received {
-    /// How many bytes were taken.
+    /// Number of bytes consumed.
     pub taken: usize,
-    /// The stream of a request that has come.
+    /// Newly opened stream, if a request head was completed.
     pub opened: Option<Opened>,
 }
 
-/// A connection and its streams.
+/// State machine of an HTTP/2 connection and its streams.
 #[derive(Debug)]
 pub struct Connection {
     pub(super) limits: Limits,
     pub(super) allowed: Allowed,
     pub(super) decoder: Decoder,
-    /// The preface has come, and the settings behind it.
+    /// Whether the connection preface, and the first SETTINGS frame after it, have been received.
     pub(super) greeted: (bool, bool),
     pub(super) block: Option<Block>,
-    /// The connection leads to a server: lb opens the streams.
+    /// Whether lb has the client role and opens the streams.
     pub(super) asks: bool,
-    /// How many streams there have been.
+    /// Total number of streams opened.
     pub(super) opened: u32,
-    /// The last stream that the client, or lb, has opened.
+    /// Highest stream ID opened so far.
     pub(super) latest: u32,
     pub(super) streams: Slab<State>,
-    /// Numbers of streams in ascending order, and where they are.
+    /// Stream IDs in ascending order, each with its slot in `streams`.
     pub(super) ids: Vec<(u32, usize)>,
-    /// How much data the client takes.
+    /// Connection-level send window.
     pub(super) window: i64,
-    /// How much data the client may send ...
+    /// Connection-level receive window.
     pub(super) credit: i64,
-    /// ... and how much was read since it was told.
+    /// Bytes consumed since the last connection-level WINDOW_UPDATE.
     owed: u32,
-    /// Frames to be sent, and how much of them is.
+    /// Encoded outgoing frames, of which the first `sent` bytes are already written.
     pub(super) out: Vec<u8>,
     pub(super) sent: usize,
-    /// The number of the last frame's stream, if the frame has data, and where its flags stand.
+    /// If the last queued frame is DATA: its stream ID and the offset of its flags, so that
+    /// END_STREAM can be set in place.
     pub(super) last_data: Option<(u32, usize)>,
-    /// The other side knows that there is room for the data of more than one stream.
+    /// Whether the connection's receive window has been enlarged for multiple streams.
     pub(super) is_roomy: bool,
-    /// Memory of heads that were read.
+    /// `Response` allocations kept for reuse.
     pub(super) spare: Vec<Response>,
-    /// Some streams wait until there is room to write.
+    /// Whether any stream is waiting for space in the output buffer.
     pub(super) crowded: bool,
     glitches: u32,
-    /// How often the connection's task has run.
+    /// Number of times that the connection's task has been polled.
     pub(super) turn: u32,
-    /// How often another thread has taken the connection over.
+    /// Number of takeovers by other threads.
     moves: u32,
-    /// A frame has come in part.
+    /// Whether a frame has been received only partially.
     pub is_torn: bool,
-    /// The last streams that were ended here while the other side may have sent more.
+    /// IDs of recently reset streams, for which the peer may still have frames in flight.
     ended: VecDeque<u32>,
-    /// Requests that were none, and of which nobody has been told yet.
+    /// Number of malformed requests not reported yet.
     pub(super) malformed: u32,
-    /// The last stream that is served, once that was said.
+    /// Last stream ID of the GOAWAY that was sent or received.
     pub(super) left: Option<u32>,
-    /// What a rule wants packets to be marked with, for whoever has the connection.
+    /// Packet marking requested by a rule, for the owner of the socket to apply.
     pub marking: Marking,
-    /// A rule wants the connection to end without a word (see [`crate::net::Io::vanish`]).
+    /// TTL of a `silent-drop` requested by a rule (see [`crate::net::Io::vanish`]).
     pub vanishes: Option<u8>,
     pub(super) failed: bool,
     pub(super) driver: Option<Waker>,
 }
 
 impl Connection {
-    /// A connection on which nothing has come yet.
+    /// Creates a connection in the server role and queues its SETTINGS.
     pub fn new(limits: Limits) -> Self {
         let mut out = Vec::new();
         limits.write(&mut out);
@@ -128,7 +131,8 @@ impl Connection {
         }
     }
 
-    /// Has the task that reads and writes the connection, and runs now, woken when there is something to be sent, or a stream has ended.
+    /// Registers the connection's I/O task, to be woken when there is output or a stream ends. Call
+    /// on every poll.
     pub fn drive(&mut self, waker: &Waker) {
         self.turn = self.turn.wrapping_add(1);
         if self.driver.as_ref().is_none_or(|driver| !driver.will_wake(waker)) {
@@ -136,19 +140,19 @@ impl Connection {
         }
     }
 
-    /// Wakes who reads and writes the connection.
+    /// Wakes the connection's I/O task.
     pub fn stir(&self) {
         if let Some(driver) = &self.driver {
             driver.wake_by_ref();
         }
     }
 
-    /// Bytes to be sent.
+    /// Returns the output that has not been written yet.
     pub fn pending(&self) -> &[u8] {
         self.out.get(self.sent..).unwrap_or_default()
     }
 
-    /// So many of them are sent.
+    /// Marks `bytes` bytes of the pending output as written.
     pub fn sent(&mut self, bytes: usize) {
         self.sent += bytes;
         if self.sent >= self.out.len() {
@@ -156,7 +160,8 @@ impl Connection {
             self.out.shrink_to(PAYLOAD);
             (self.sent, self.last_data) = (0, None);
         } else if self.sent >= 4 * ROOM {
-            // A peer that always leaves something unread must not make the buffer grow.
+            // Compact the buffer so that it cannot grow without bound if the peer never drains it
+            // completely.
             self.out.drain(..self.sent);
             (self.sent, self.last_data) = (0, None);
         }
@@ -166,7 +171,7 @@ impl Connection {
         }
     }
 
-    /// Nothing is sent or asked for now: keeps no more memory than the next small answer takes.
+    /// Releases the memory of an idle connection, keeping only enough for a small response.
     pub fn rest(&mut self) {
         if self.out.is_empty() && self.out.capacity() > SMALL {
             self.out = Vec::new();
@@ -176,73 +181,74 @@ impl Connection {
         }
     }
 
-    /// All that is to be sent has been offered to who sends it, and may not change any more: TLS may have encrypted it.
+    /// Freezes the pending output after a blocked write, because TLS may already have encrypted it.
     pub fn offered(&mut self) {
         self.last_data = None;
     }
 
-    /// The client does not take what it has asked for, so nothing more is read.
+    /// Returns whether the output buffer is full, in which case the client should not be read.
     pub fn is_full(&self) -> bool {
         self.out.len() - self.sent >= ROOM
     }
 
-    /// More waits to be sent than streams may have written: the other side asks for answers that it does not take.
+    /// Returns whether more output is pending than streams can have written, meaning that the peer
+    /// provokes replies without reading them.
     pub fn is_flooded(&self) -> bool {
         self.out.len() - self.sent >= 4 * ROOM
     }
 
-    /// No request runs.
+    /// Returns whether the connection has no streams.
     pub fn is_idle(&self) -> bool {
         self.streams.is_empty()
     }
 
-    /// What the client says is of no interest any more: it broke the protocol, or all that it may expect is done.
+    /// Returns whether the connection has failed, or has finished all its streams after GOAWAY.
     pub fn is_over(&self) -> bool {
         self.failed || (self.is_left() && self.is_idle())
     }
 
-    /// How many odd things the client has done.
+    /// Returns the number of glitches (protocol anomalies) caused by the peer.
     pub fn glitches(&self) -> u32 {
         self.glitches
     }
 
-    /// Streams on which something may still come or go.
+    /// Returns the number of streams that are still open in either direction.
     pub fn streams(&self) -> u32 {
         self.streams.iter().filter(|(_, state)| !state.is_over()).count() as u32
     }
 
-    /// How many streams there may be at once.
+    /// Returns the maximum number of concurrent streams.
     pub fn most_streams(&self) -> u32 {
         if self.asks { self.limits.streams.min(self.allowed.streams) } else { self.limits.streams }
     }
 
-    /// How many requests were none since this was asked last.
+    /// Returns and resets the number of malformed requests.
     pub fn take_malformed(&mut self) -> u32 {
         std::mem::take(&mut self.malformed)
     }
 
-    /// How often another thread has taken the connection over: whoever drives it then is to stop.
+    /// Returns the number of takeovers by other threads. An I/O task must stop when this changes.
     pub fn moves(&self) -> u32 {
         self.moves
     }
 
-    /// The connection is of use, and nobody uses it: another thread may have it.
+    /// Returns whether the connection is idle and usable, so that another thread may take it over.
     pub(super) fn is_free(&self) -> bool {
         self.is_idle() && self.room() > 0 && self.greeted.1 && !self.is_torn
     }
 
-    /// Another thread drives it from now on.
+    /// Records a takeover by another thread and wakes the previous I/O task.
     pub(super) fn hand_over(&mut self) {
         self.moves += 1;
         self.stir();
     }
 
-    /// No more requests are taken.
+    /// Returns whether GOAWAY has ruled out any new streams.
     pub fn is_left(&self) -> bool {
         self.left.is_some_and(|last| self.asks || last <= self.latest)
     }
 
-    /// Takes no more requests; those that run go on.
+    /// Sends GOAWAY. Active streams continue, but no new ones are accepted.
     pub fn leave(&mut self) {
         if !self.is_left() {
             self.left = Some(self.latest);
@@ -250,7 +256,8 @@ impl Connection {
         }
     }
 
-    /// Takes no more than those that the client may be sending just now: there have been enough.
+    /// Sends a graceful GOAWAY once the total stream limit is reached, allowing for requests
+    /// already in flight.
     pub(super) fn renew(&mut self) {
         if self.limits.total > 0 && self.opened >= self.limits.total && self.left.is_none() {
             let last = self.latest.saturating_add(self.limits.streams.saturating_mul(2)).min(MOST as u32);
@@ -259,7 +266,7 @@ impl Connection {
         }
     }
 
-    /// The connection is lost: so are its requests.
+    /// Marks the connection as lost and aborts all its streams.
     pub fn lose(&mut self) {
         self.failed = true;
         for (_, state) in &mut self.streams {
@@ -271,22 +278,22 @@ impl Connection {
         self.streams.iter_mut().for_each(|(_, state)| state.wake_writer());
     }
 
-    /// The client broke the protocol: it is told, and nothing goes on.
+    /// Handles a connection error: sends GOAWAY with `code` and aborts all streams.
     pub(super) fn fail(&mut self, code: Code) {
-        // What is too much was counted before.
+        // ENHANCE_YOUR_CALM results from glitches that were already counted.
         self.glitches = self.glitches.saturating_add(u32::from(code != Code::EnhanceYourCalm));
         self.say_leave(self.latest, code);
         self.lose();
     }
 
-    /// Names the last stream of the other side that is served: a server has none.
+    /// Queues GOAWAY with the last peer-initiated stream ID, which is 0 if the peer is a server.
     fn say_leave(&mut self, last: u32, code: Code) {
         let last = if self.asks { 0 } else { last };
         numbers(GOAWAY, 0, &[last, code as u32], &mut self.out);
         self.last_data = None;
     }
 
-    /// Ends the connection for the sake of one of its streams.
+    /// Resets the stream in `slot` and fails the whole connection.
     pub(super) fn expel(&mut self, slot: usize) {
         if let Some(id) = self.streams.get(slot).map(|state| state.id) {
             self.reset(id, Code::EnhanceYourCalm);
@@ -295,12 +302,12 @@ impl Connection {
         }
     }
 
-    /// Something odd has come, which alone ends nothing.
+    /// Counts one glitch. Fails only if the threshold is reached.
     pub(super) fn glitch(&mut self) -> Result<(), Code> {
         self.glitch_by(1)
     }
 
-    /// As many odd things have come.
+    /// Counts `count` glitches. Fails only if the threshold is reached.
     pub(super) fn glitch_by(&mut self, count: u32) -> Result<(), Code> {
         self.glitches = self.glitches.saturating_add(count);
         match self.limits.glitches {
@@ -315,7 +322,7 @@ impl Connection {
         self.streams.get_mut(slot).map(|state| (slot, state))
     }
 
-    /// Remembers that a stream was ended here.
+    /// Records that stream `id` was reset locally.
     pub(super) fn note_ended(&mut self, id: u32) {
         if self.ended.len() == ENDED {
             self.ended.pop_front();
@@ -323,12 +330,13 @@ impl Connection {
         self.ended.push_back(id);
     }
 
-    /// A stream was ended here, and not long ago: what comes for it may have been on its way.
+    /// Returns whether stream `id` was recently reset locally, so that frames for it may have been
+    /// in flight.
     pub(super) fn has_ended(&self, id: u32) -> bool {
         self.ended.contains(&id)
     }
 
-    /// Ends a stream, whether it is known or not.
+    /// Sends RST_STREAM for `id` and aborts the stream if it exists.
     pub(super) fn reset(&mut self, id: u32, code: Code) {
         self.note_ended(id);
         self.say_reset(id, code);
@@ -343,7 +351,8 @@ impl Connection {
         self.last_data = None;
     }
 
-    /// So much of what the client has sent takes no room any more.
+    /// Returns `bytes` of consumed data to the receive window, sending WINDOW_UPDATE when enough
+    /// has accumulated.
     pub(super) fn consumed(&mut self, bytes: usize) {
         self.owed += bytes as u32;
         if self.owed >= WINDOW / 2 {
@@ -354,7 +363,7 @@ impl Connection {
         }
     }
 
-    /// Forgets a stream, whose data nobody reads any more.
+    /// Removes a stream and returns its unread data to the connection's receive window.
     pub(super) fn forget(&mut self, slot: usize) -> Option<State> {
         let state = self.streams.try_remove(slot)?;
         if let Ok(at) = self.ids.binary_search_by_key(&state.id, |(id, _)| *id) {

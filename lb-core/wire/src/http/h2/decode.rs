@@ -1,31 +1,32 @@
-//! Header blocks (RFC 7541): fields out of them, into the arena of a message.
+//! HPACK decoder (RFC 7541), which stores decoded fields in a message's arena.
 
 use super::huffman;
 use super::table::Table;
 use crate::http::header::{Headers, Span};
 
-/// What one side of a connection knows of the other's header blocks.
+/// HPACK decoding context of one connection.
 #[derive(Debug)]
 pub(super) struct Decoder {
     table: Table,
-    /// The size of the table that this side allows.
+    /// Maximum dynamic table size that lb has advertised.
     most: usize,
 }
 
-/// A block that cannot be read: whatever follows on its connection cannot be read either.
+/// HPACK decoding error, which is fatal for the whole connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Broken;
 
-/// How often a block may unpack to all the room that there is: a short one can stand for megabytes.
+/// Maximum expansion of a block, as a multiple of the header size limit. A short block can decode
+/// to megabytes.
 const MOST: usize = 16;
 
-/// A block, and how far it has been read.
+/// Cursor over a header block.
 struct Reader<'a> {
     rest: &'a [u8],
 }
 
 impl Reader<'_> {
-    /// An integer whose first byte gives it that many bits (section 5.1).
+    /// Decodes an integer with a prefix of `bits` bits (section 5.1).
     fn integer(&mut self, bits: u32) -> Result<usize, Broken> {
         let most = (1_usize << bits) - 1;
         let (first, mut rest) = self.rest.split_first().ok_or(Broken)?;
@@ -34,7 +35,7 @@ impl Reader<'_> {
             for shift in (0..).step_by(7) {
                 let (byte, more) = rest.split_first().ok_or(Broken)?;
                 rest = more;
-                // No index and no length needs more.
+                // No valid index or length needs more bits.
                 if shift > 21 {
                     return Err(Broken);
                 }
@@ -48,7 +49,7 @@ impl Reader<'_> {
         Ok(number)
     }
 
-    /// A text (section 5.2), which is appended to the arena.
+    /// Decodes a string literal (section 5.2) into the arena.
     fn text(&mut self, headers: &mut Headers) -> Result<Span, Broken> {
         let is_coded = self.rest.first().ok_or(Broken)? & 0x80 != 0;
         let length = self.integer(7)?;
@@ -62,14 +63,15 @@ impl Reader<'_> {
 }
 
 impl Decoder {
-    /// For a table of at most so many bytes.
+    /// Creates a decoder whose dynamic table holds at most `most` bytes.
     pub(super) fn new(most: usize) -> Self {
         Self { table: Table::new(most), most }
     }
 
-    /// Reads a whole block. `see` gets each field in turn: its name and its value, in the arena of `headers`. False: the fields
-    /// take more than `room` bytes. Those beyond are read, since both sides must go on knowing the same, and not kept. Without an end
-    /// they are not even read.
+    /// Decodes a complete block, calling `see` with each field's name and value in the arena of
+    /// `headers`. Returns `false` if the fields exceed `room` bytes. Excess fields are still
+    /// decoded, to keep the dynamic table in sync, and then discarded. Excessive expansion is an
+    /// error.
     pub(super) fn decode(
         &mut self,
         block: &[u8],
@@ -151,7 +153,7 @@ mod tests {
         Ok((text, fits))
     }
 
-    /// RFC 7541, C.4 and C.3: three requests on one connection.
+    /// Examples from RFC 7541 C.4 and C.3: three requests on one connection.
     #[test]
     fn requests_of_the_standard() {
         for blocks in [
@@ -196,7 +198,7 @@ mod tests {
             (&[0x20], true),
             (&[0x3f, 0xe1, 0x1f], true),
             (&[0x3f, 0xe2, 0x1f], false),
-            // The size changes first, or not at all.
+            // A table size update is only valid at the start of a block.
             (&[0x82, 0x20], false),
             (&[0x00, 5, b'a'], false),
             (&[0xff, 0xff, 0xff, 0xff, 0xff, 0x01], false),

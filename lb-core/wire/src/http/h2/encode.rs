@@ -1,11 +1,12 @@
-//! Header blocks to be sent (RFC 7541). Texts go as they are, and no field is to be remembered, as in HAProxy: that costs the
-//! least time, and no memory of either side.
+//! HPACK encoder (RFC 7541). Like HAProxy, it uses neither Huffman coding nor the dynamic table,
+//! which is fastest and needs no memory on either side.
 
 use crate::http::h1::{Frame, digits};
 use crate::http::header::HeaderId;
 use crate::http::message::Response;
 
-/// An integer behind the upper bits of its first byte.
+/// Encodes an integer with a prefix of `bits` bits. `first` supplies the upper bits of the first
+/// byte.
 pub(super) fn integer(first: u8, bits: u32, number: usize, out: &mut Vec<u8>) {
     let most = (1_usize << bits) - 1;
     if number < most {
@@ -26,7 +27,7 @@ pub(super) fn text(text: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(text);
 }
 
-/// A field. Names that every connection knows go by their number.
+/// Encodes a literal field without indexing, using the static table for common names.
 #[inline]
 pub(super) fn field(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     match index(name) {
@@ -39,7 +40,7 @@ pub(super) fn field(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     text(value, out);
 }
 
-/// The number of a name that messages often have; 0: it has none, or seldom comes.
+/// Returns the static table index of a common header name, or 0 for any other.
 fn index(name: &[u8]) -> usize {
     match (name.len(), name) {
         (3, b"age") => 21,
@@ -79,7 +80,7 @@ fn index(name: &[u8]) -> usize {
     }
 }
 
-/// `:status`.
+/// Encodes the `:status` pseudo-header.
 fn status(status: u16, out: &mut Vec<u8>) {
     let known = match status {
         200 => 8,
@@ -99,10 +100,10 @@ fn status(status: u16, out: &mut Vec<u8>) {
     out.extend_from_slice(&[8, 3, digit(status / 100), digit(status / 10), digit(status)]);
 }
 
-/// The head of a response, which says of its body what `frame` has. Fields that are about an HTTP/1 connection stay behind
-/// (RFC 9113 section 8.2.2).
+/// Encodes a response head with the length given by `frame`. Omits connection-specific headers (RFC
+/// 9113 section 8.2.2).
 pub(super) fn response(response: &Response, frame: Frame, out: &mut Vec<u8>) {
-    // A switch of protocols is an answer to CONNECT here (RFC 8441 section 5).
+    // HTTP/1's 101 maps to a 200 response to extended CONNECT (RFC 8441 section 5).
     status(if response.status == 101 { 200 } else { response.status }, out);
     let (mut said, mut room) = (false, [0; 20]);
     let length = match frame {
@@ -131,7 +132,7 @@ pub(super) fn response(response: &Response, frame: Frame, out: &mut Vec<u8>) {
     }
 }
 
-/// Trailers, from lines of HTTP/1.
+/// Encodes trailers given as HTTP/1 lines.
 pub(super) fn trailers(lines: &[u8], out: &mut Vec<u8>) {
     for line in lines.split(|byte| *byte == b'\n') {
         let line = line.strip_suffix(b"\r").unwrap_or(line);

@@ -1,19 +1,19 @@
-//! Frames (RFC 9113 section 4).
+//! HTTP/2 frame format and constants (RFC 9113 section 4).
 
-/// What the peer of a connection begins with, in front of its first frame.
+/// Client connection preface, sent before the first frame.
 pub const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Bytes in front of each frame's payload, and where the flags stand among them.
+/// Length of a frame header. `FLAGS` is the offset of the flags within it.
 pub(super) const HEADER: usize = 9;
 pub(super) const FLAGS: usize = 4;
-/// The longest payload that a peer may send which was not told otherwise.
+/// Default maximum frame payload size.
 pub(super) const PAYLOAD: usize = 16_384;
-/// The window that a connection and its streams begin with.
+/// Initial flow-control window of a connection and its streams.
 pub(super) const WINDOW: u32 = 65_535;
-/// The largest window.
+/// Maximum flow-control window.
 pub(super) const MOST: i64 = 0x7fff_ffff;
 
-/// Types of frames (section 6).
+/// Frame types (section 6).
 pub(super) const DATA: u8 = 0;
 pub(super) const HEADERS: u8 = 1;
 pub(super) const PRIORITY: u8 = 2;
@@ -25,14 +25,14 @@ pub(super) const GOAWAY: u8 = 7;
 pub(super) const WINDOW_UPDATE: u8 = 8;
 pub(super) const CONTINUATION: u8 = 9;
 
-/// Flags.
+/// Frame flags.
 pub(super) const END_STREAM: u8 = 1;
 pub(super) const ACK: u8 = 1;
 pub(super) const END_HEADERS: u8 = 4;
 pub(super) const PADDED: u8 = 8;
 pub(super) const PRIORITIZED: u8 = 0x20;
 
-/// Names of settings (section 6.5.2, RFC 8441 section 3).
+/// Setting identifiers (section 6.5.2, RFC 8441 section 3).
 pub(super) const HEADER_TABLE_SIZE: u16 = 1;
 pub(super) const ENABLE_PUSH: u16 = 2;
 pub(super) const MAX_CONCURRENT_STREAMS: u16 = 3;
@@ -40,7 +40,7 @@ pub(super) const INITIAL_WINDOW_SIZE: u16 = 4;
 pub(super) const MAX_FRAME_SIZE: u16 = 5;
 pub(super) const ENABLE_CONNECT_PROTOCOL: u16 = 8;
 
-/// Why a stream or a connection ends (section 7).
+/// Error code of RST_STREAM and GOAWAY (section 7).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[allow(missing_docs)] // each variant is the code of that name
 #[repr(u32)]
@@ -57,7 +57,7 @@ pub enum Code {
     EnhanceYourCalm = 11,
 }
 
-/// What stands in front of a payload.
+/// A frame header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) length: usize,
@@ -95,13 +95,13 @@ impl Frame {
     }
 }
 
-/// Writes a frame with a payload of whole numbers.
+/// Writes a frame whose payload is a sequence of 32-bit integers.
 pub(super) fn numbers(kind: u8, stream: u32, payload: &[u32], out: &mut Vec<u8>) {
     Frame { length: payload.len() * 4, kind, flags: 0, stream }.write(out);
     payload.iter().for_each(|number| out.extend_from_slice(&number.to_be_bytes()));
 }
 
-/// A payload without its padding, of which there must be less than payload.
+/// Strips a frame's padding, which must be shorter than the payload.
 pub(super) fn unpadded(frame: Frame, payload: &[u8]) -> Result<&[u8], Code> {
     if !frame.has(PADDED) {
         return Ok(payload);

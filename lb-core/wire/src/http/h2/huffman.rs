@@ -1,6 +1,7 @@
-//! The Huffman code of header texts (RFC 7541 appendix B). It is canonical: how long each code is says what it is.
+//! HPACK Huffman decoder (RFC 7541 appendix B). The code is canonical, so the code lengths
+//! determine it completely.
 
-/// How many bits the code of each byte has, and that of the end of a text.
+/// Code length in bits for each byte value and for the EOS symbol.
 const LENGTHS: [u8; 257] = [
     13, 23, 28, 28, 28, 28, 28, 28, 28, 24, 30, 28, 28, 30, 28, 28, 28, 28, 28, 28, 28, 28, 30, 28, 28, 28,
     28, 28, 28, 28, 28, 28, 6, 10, 10, 12, 13, 6, 8, 11, 10, 10, 8, 11, 8, 6, 6, 6, 5, 5, 5, 6, 6, 6, 6, 6,
@@ -14,9 +15,9 @@ const LENGTHS: [u8; 257] = [
     27, 27, 26, 30,
 ];
 
-/// Codes of up to so many bits are found by a table, longer ones by a search.
+/// Maximum length in bits of codes decoded by table lookup. Longer ones use a binary search.
 const SHORT: usize = 10;
-/// How many codes are longer.
+/// Number of codes that are too long for the lookup table.
 const LONG: usize = {
     let (mut count, mut byte) = (0, 0);
     while byte < LENGTHS.len() {
@@ -26,7 +27,7 @@ const LONG: usize = {
     count
 };
 
-/// A long code from the highest bit of the word on, its length, and what it stands for.
+/// A long code, left-aligned in 32 bits, with its length and symbol.
 #[derive(Clone, Copy)]
 struct Code {
     bits: u32,
@@ -35,9 +36,9 @@ struct Code {
 }
 
 struct Tables {
-    /// For each beginning of a text: the byte, and how many bits its code takes; 0: the code is a long one.
+    /// Decoded byte and code length for each bit prefix. A length of 0 marks a long code.
     short: [(u8, u8); 1 << SHORT],
-    /// In ascending order.
+    /// Long codes in ascending order.
     long: [Code; LONG],
 }
 
@@ -73,11 +74,11 @@ const fn tables() -> Tables {
     Tables { short, long }
 }
 
-/// The text is not coded as it should be.
+/// Error for an invalid Huffman encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Invalid;
 
-/// Appends the bytes that a coded text stands for.
+/// Decodes a Huffman-coded string and appends it to `out`.
 pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
     // The shortest code has five bits.
     out.reserve(coded.len() * 8 / 5 + 1);
@@ -90,7 +91,7 @@ pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
             count += 8;
             rest = more;
         }
-        // What is left of the last byte is filled with ones.
+        // The last byte is padded with ones.
         if count < 8 && (count == 0 || bits >> (64 - count) == (1 << count) - 1) {
             return Ok(());
         }
@@ -111,7 +112,7 @@ pub(super) fn decode(coded: &[u8], out: &mut Vec<u8>) -> Result<(), Invalid> {
 fn long(bits: u32) -> Result<(u8, u8), Invalid> {
     let after = TABLES.long.partition_point(|code| code.bits <= bits);
     let code = after.checked_sub(1).and_then(|at| TABLES.long.get(at)).ok_or(Invalid)?;
-    // The end of a text is never written.
+    // The EOS symbol must not appear in a string.
     u8::try_from(code.symbol).map(|byte| (byte, code.length)).map_err(|_| Invalid)
 }
 
@@ -135,7 +136,7 @@ mod tests {
         bits.chunks(8).map(|bits| bits.iter().fold(0, |byte, bit| byte << 1 | u8::from(*bit))).collect()
     }
 
-    /// The codes by symbol.
+    /// Returns the code and length of each symbol.
     fn codes() -> Vec<(u32, u8)> {
         let mut order: Vec<usize> = (0..LENGTHS.len()).collect();
         order.sort_by_key(|symbol| (LENGTHS[*symbol], *symbol));
@@ -150,7 +151,7 @@ mod tests {
         codes
     }
 
-    /// Codes as RFC 7541 lists them.
+    /// Expected codes are from the table in RFC 7541.
     #[test]
     fn codes_are_those_of_the_standard() {
         let codes = codes();

@@ -1,7 +1,9 @@
-//! HTTP/2 (RFC 9113) without I/O: frames, header blocks and the state of a connection and its streams.
+//! Sans-I/O HTTP/2 (RFC 9113): frames, header blocks, and the state of a connection and its
+//! streams.
 //!
-//! [`Connection`] takes bytes and gives bytes, of a client or of a server. Requests and responses come out as HTTP/1's do, and a
-//! [`Stream`] is read and written like a connection of its own.
+//! [`Connection`] consumes and produces bytes, for connections with clients or servers. Requests
+//! and responses use the same types as HTTP/1, and a [`Stream`] is read and written like a
+//! dedicated connection.
 
 mod answer;
 mod ask;

@@ -1,4 +1,4 @@
-//! Frames that come, and what they do.
+//! Processing of received HTTP/2 frames.
 
 use super::connection::{Connection, Opened, Received};
 use super::frame::{
@@ -11,12 +11,13 @@ use super::stream::State;
 use crate::http::header::Headers;
 use crate::http::message::{Framing, Request};
 
-/// Frames in which a header block may come, besides one for each kilobyte, without being odd ...
+/// Number of frames that a header block may span without counting as a glitch, or one per kilobyte
+/// if that is more.
 const PIECES: usize = 4;
-/// ... and how many count as one oddity then.
+/// Number of frames per glitch in an excessively fragmented header block.
 const ODD_PIECES: usize = 16;
 
-/// A header block that is not whole yet.
+/// An incomplete header block, awaiting CONTINUATION frames.
 #[derive(Debug)]
 pub(super) struct Block {
     stream: u32,
@@ -26,21 +27,23 @@ pub(super) struct Block {
 }
 
 impl Block {
-    /// What its pieces count as, where they are more and smaller than anybody needs.
+    /// Returns the number of glitches to count for excessive fragmentation.
     fn oddities(&self) -> u32 {
         let is_odd = self.frames > PIECES && self.frames > self.bytes.len() / 1024;
         if is_odd { self.frames.div_ceil(ODD_PIECES) as u32 } else { 0 }
     }
 }
 
-/// Reads a priority (RFC 7540 section 5.3), which means nothing here. No stream may depend on itself.
+/// Validates a priority field (RFC 7540 section 5.3), which is otherwise ignored. A stream must not
+/// depend on itself.
 fn depends(stream: u32, priority: &[u8]) -> Result<(), Code> {
     let [a, b, c, d, _] = *priority else { return Err(Code::FrameSize) };
     if u32::from_be_bytes([a & 0x7f, b, c, d]) == stream { Err(Code::Protocol) } else { Ok(()) }
 }
 
 impl Connection {
-    /// Takes whole frames up to the first that makes a request whole, which is then in `request`.
+    /// Processes complete frames, stopping after the first that completes a request head, which is
+    /// stored in `request`.
     pub fn receive(&mut self, input: &[u8], request: &mut Request) -> Received {
         let mut taken = 0;
         if !self.greeted.0 {
@@ -76,7 +79,7 @@ impl Connection {
         Received { taken: if self.failed { input.len() } else { taken }, opened: None }
     }
 
-    /// A frame belongs to the head of a new request, or breaks into it.
+    /// Returns whether `frame` starts, continues or interrupts the header block of a new request.
     fn begins_request(&self, frame: Frame) -> bool {
         let stream = match &self.block {
             Some(block) => block.stream,
@@ -86,14 +89,14 @@ impl Connection {
         !self.asks && stream > self.latest
     }
 
-    /// A frame does what it does. An error ends the connection.
+    /// Processes one frame. An error is a connection error.
     fn take(&mut self, frame: Frame, payload: &[u8], request: &mut Request) -> Result<Option<Opened>, Code> {
         let id = frame.stream;
         if !std::mem::replace(&mut self.greeted.1, true) {
             if frame.kind != SETTINGS || frame.has(ACK) {
                 return Err(Code::Protocol);
             }
-            // Requests for other protocols wait for this.
+            // Upgrade requests wait for the peer's first SETTINGS.
             self.streams.iter_mut().for_each(|(_, state)| state.wake_reader());
         }
         if self.block.as_ref().is_some_and(|block| frame.kind != CONTINUATION || block.stream != id) {
@@ -118,7 +121,8 @@ impl Connection {
                 let code = u32::from_be_bytes([a, b, c, d]);
                 let turn = self.turn;
                 if let Some((_, state)) = self.find(id) {
-                    // Nobody has begun with the request: whoever does that again and again wants only work done.
+                    // Rapid reset: a stream cancelled before its task could start only generates
+                    // load, so count a glitch.
                     let is_odd = !state.is_aborted() && state.asked.is_none() && state.since == turn;
                     state.stop(code);
                     if is_odd {
@@ -197,7 +201,7 @@ impl Connection {
                 return Ok(());
             }
         };
-        // Padding is read at once.
+        // Padding is consumed immediately.
         self.consumed(length - data.len());
         if let Err(code) = taken {
             self.consumed(data.len());
@@ -248,7 +252,7 @@ impl Connection {
         Ok(None)
     }
 
-    /// A whole header block: a request, or the trailers of one.
+    /// Processes a complete header block: a request, a response or trailers.
     fn take_block(
         &mut self,
         id: u32,
@@ -308,7 +312,7 @@ impl Connection {
         let read = self.decoder.decode(block, &mut request.headers, self.limits.head, see);
         let fits = read.map_err(|_| Code::Compression)?;
         if self.left.is_some_and(|last| id > last) {
-            // The client has been told that this request is not served.
+            // GOAWAY already excluded this stream.
             self.note_ended(id);
             return Ok(None);
         }
@@ -338,7 +342,7 @@ impl Connection {
         let mut state = State::new(id, (self.allowed.window, self.limits.window), length, ends);
         state.since = self.turn;
         if self.streams.capacity() == 0 {
-            // Most clients ask for one thing after the other.
+            // Most clients only have one stream open at a time.
             self.streams.reserve_exact(1);
         }
         let slot = self.streams.insert(state);

@@ -1,5 +1,6 @@
-//! From the fields of a header block to a request: what RFC 9113 section 8.3 asks for, and what HAProxy makes of it. The request
-//! reads as if it had come by HTTP/1, so that rules, logs and servers find what they know.
+//! Builds a request from the fields of a header block, following RFC 9113 section 8.3 and HAProxy.
+//! The result has the same form as an HTTP/1 request, so rules, logs and servers can treat both
+//! alike.
 
 use crate::http::h1::{Connection, Lenience, TOKEN, settle};
 use crate::http::header::{HeaderId, Headers, Part, Span};
@@ -7,18 +8,18 @@ use crate::http::message::{Framing, Method, Request, Version};
 use crate::http::scan::{is, is_within};
 use wide::u8x16;
 
-/// What became of a header block.
+/// Result of converting a header block to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Read {
-    /// A request.
+    /// A valid request, with its connection options.
     Whole(Connection),
-    /// The client is to be answered with 400.
+    /// An invalid request that gets a 400 response.
     Bad,
-    /// No request: its stream is reset.
+    /// A malformed request, whose stream is reset.
     Malformed,
 }
 
-/// Fields in front of the headers (section 8.3.1).
+/// Request pseudo-headers (section 8.3.1).
 #[derive(Default)]
 struct Pseudo {
     method: Option<Span>,
@@ -28,11 +29,11 @@ struct Pseudo {
     protocol: Option<Span>,
 }
 
-/// Collects the fields of one block.
+/// Validates and collects the fields of one request header block.
 #[derive(Default)]
 pub(super) struct Scan {
     pseudo: Pseudo,
-    /// Headers have begun.
+    /// Whether a regular header was seen, after which pseudo-headers are invalid.
     headers: bool,
     has_host: bool,
     length: Option<u64>,
@@ -42,23 +43,23 @@ pub(super) struct Scan {
     malformed: bool,
 }
 
-/// A value without what HTTP/1 would read as the end of a line (section 8.2.1).
+/// Returns whether `value` is free of NUL, CR and LF (section 8.2.1).
 pub(super) fn is_value(value: &[u8]) -> bool {
     memchr::memchr3(0, b'\r', b'\n', value).is_none()
 }
 
-/// The same for a value that is stored.
+/// Returns whether a value in the arena is free of NUL, CR and LF.
 fn is_line(headers: &Headers, value: Span) -> bool {
     headers.first_in(value, |bytes| is(bytes, 0) | is(bytes, b'\r') | is(bytes, b'\n')).is_none()
 }
 
-/// A name in lower case.
+/// Returns whether `name` is a non-empty lower-case token.
 pub(super) fn is_name(name: &[u8]) -> bool {
     !name.is_empty() && name.iter().all(|byte| TOKEN[usize::from(*byte)] == *byte && *byte != 0)
 }
 
 impl Scan {
-    /// Takes a field.
+    /// Processes one decoded field.
     #[inline]
     pub(super) fn see(&mut self, headers: &mut Headers, name: Span, value: Span) {
         self.malformed |= !self.takes(headers, name, value);
@@ -80,7 +81,7 @@ impl Scan {
                     let odd = |bytes| is_within(bytes, 0, b' ') | is(bytes, 0x7f) | is(bytes, b'#');
                     headers.first_in(value, odd).is_none()
                 }
-                // Names of users have no place here (section 8.3.1).
+                // `:authority` must not contain userinfo (section 8.3.1).
                 b":authority" => {
                     is_line(headers, value) && headers.first_in(value, |bytes| is(bytes, b'@')).is_none()
                 }
@@ -94,7 +95,7 @@ impl Scan {
         if !std::mem::replace(&mut self.headers, true)
             && let Some(authority) = self.pseudo.authority
         {
-            // The host of a request is said once, and first.
+            // `:authority` becomes the only `Host` header, placed first.
             self.has_host = true;
             let host = headers.store(b"host");
             headers.push_parsed(host, authority);
@@ -117,7 +118,7 @@ impl Scan {
                 let is_plain =
                     content.iter().all(u8::is_ascii_digit) && (content.len() == 1 || content[0] != b'0');
                 if !is_plain {
-                    // Rules and servers see one number.
+                    // Normalise to a single number for rules and servers.
                     let value = headers.store(length.to_string().as_bytes());
                     headers.push_parsed(name, value);
                     return true;
@@ -140,7 +141,7 @@ impl Scan {
         true
     }
 
-    /// Makes the request whole, whose headers have been stored; `ends`: it has no body.
+    /// Completes the request, whose headers are already stored. `ends` is the END_STREAM flag.
     pub(super) fn finish(mut self, request: &mut Request, ends: bool, max_headers: usize) -> Read {
         if self.malformed || request.headers.len() > max_headers {
             return Read::Malformed;
@@ -150,7 +151,7 @@ impl Scan {
         let is_tunnel = request.method == Method::Connect || self.pseudo.protocol.is_some();
         request.framing = match self.length {
             _ if is_tunnel => Framing::None,
-            // Data that were announced do not come.
+            // The stream ends although `content-length` announces a body.
             Some(1..) if ends => return Read::Malformed,
             Some(0) => Framing::None,
             Some(length) => Framing::Length(length),
@@ -168,7 +169,8 @@ impl Scan {
         Read::Whole(connection)
     }
 
-    /// Target and `Host` are made of the same plain name, behind which stands no port that would be taken away.
+    /// Returns whether the target and `Host` need no normalisation: both come from a simple
+    /// `:authority` without a default port.
     fn agrees(&self, headers: &Headers) -> bool {
         let Pseudo { authority: Some(authority), path: Some(path), .. } = self.pseudo else { return false };
         let odd = |bytes: u8x16| {
@@ -185,7 +187,8 @@ impl Scan {
         headers.bytes(path).first() == Some(&b'/') && is_plain
     }
 
-    /// The start line. None: a part is missing or out of place; false: one is not what it should be.
+    /// Builds the request line. Returns `None` if a pseudo-header is missing or misplaced, and
+    /// `Some(false)` if one has an invalid value.
     fn start(&mut self, request: &mut Request) -> Option<bool> {
         let Pseudo { method, scheme, authority, path, protocol } = self.pseudo;
         let headers = &mut request.headers;
@@ -219,7 +222,7 @@ impl Scan {
             }
         };
         if is_connect && protocol.is_some() {
-            // What asks for another protocol is a GET with `Upgrade` in HTTP/1 (RFC 8441 section 5).
+            // Extended CONNECT maps to an HTTP/1 GET with `Upgrade` (RFC 8441 section 5).
             method = headers.store(b"GET");
         }
         let [first, second, third, fourth] = target;
@@ -252,7 +255,7 @@ impl Scan {
         Some(is_sound)
     }
 
-    /// Clients may send each cookie in a field of its own (section 8.2.3).
+    /// Joins the `cookie` fields, which clients may send separately (section 8.2.3).
     fn join_cookies(&self, headers: &mut Headers) {
         let Some(first) = self.cookie else { return };
         let mut value = first;
@@ -271,7 +274,7 @@ fn is_scheme(name: &[u8]) -> bool {
         && name.iter().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.'))
 }
 
-/// A number, or the same one more than once.
+/// Parses a `content-length` value: one number, or a list of identical ones.
 pub(super) fn length(value: &[u8]) -> Option<u64> {
     let mut numbers = value.split(|byte| *byte == b',').map(|part| {
         let part = part.trim_ascii();
@@ -282,7 +285,8 @@ pub(super) fn length(value: &[u8]) -> Option<u64> {
     numbers.all(|number| number == Some(first)).then_some(first)
 }
 
-/// Trailers as lines of HTTP/1; none: one of them may not be there (section 8.1).
+/// Appends a trailer field as an HTTP/1 line. Returns `None` if it is not allowed in trailers
+/// (section 8.1).
 pub(super) fn trailer(headers: &Headers, name: Span, value: Span, lines: &mut Vec<u8>) -> Option<()> {
     let (name, value) = (headers.bytes(name), headers.bytes(value));
     let is_foreign = matches!(
@@ -310,7 +314,8 @@ mod tests {
     use super::*;
     use crate::http::h1::{ConnectionHeader, write_request};
 
-    /// The HTTP/1 request made of the fields, or the error they gave; `ends`: the request has no body.
+    /// Converts `fields` to an HTTP/1 request, or returns the error. `ends` means that the request
+    /// has no body.
     fn read(fields: &[(&str, &str)], ends: bool) -> Result<String, Read> {
         let (mut request, mut scan) = (Request::default(), Scan::default());
         for (name, value) in fields {
@@ -408,7 +413,7 @@ mod tests {
         }
     }
 
-    /// As HAProxy 3.2 has them.
+    /// Expected results match HAProxy 3.2.
     #[test]
     fn what_two_parties_could_read_differently_is_no_request() {
         for more in [

@@ -1,4 +1,5 @@
-//! The sending side of HTTP/2 streams, and how the gateway reads from them.
+//! Stream operations of an HTTP/2 connection: sending heads and data, reading data, and flow
+//! control.
 
 use super::connection::Connection;
 use super::encode;
@@ -12,11 +13,11 @@ use crate::http::message::Response;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
-/// Bytes by which the windows of all streams together may be wider than they began.
+/// Maximum total growth of all stream receive windows beyond their initial size, in bytes.
 pub(super) const WIDER: u32 = 512 << 10;
 
 impl Connection {
-    /// Sends the head of a response.
+    /// Sends a response head.
     pub(super) fn send_head(&mut self, slot: usize, response: &Response, frame: h1::Frame, ends: bool) {
         let Some(state) = self.streams.get_mut(slot).filter(|state| !state.is_aborted() && !state.finished)
         else {
@@ -28,7 +29,7 @@ impl Connection {
         self.stir();
     }
 
-    /// Writes a header block, in as many frames as it takes.
+    /// Writes a header block as a HEADERS frame, plus CONTINUATION frames if needed.
     pub(super) fn write_block(&mut self, stream: u32, ends: bool, write: impl FnOnce(&mut Vec<u8>)) {
         let (start, ends) = (self.out.len(), if ends { END_STREAM } else { 0 });
         self.out.extend_from_slice(&[0; HEADER]);
@@ -62,14 +63,15 @@ impl Connection {
         cx: &Context<'_>,
         space: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        // What a server has said before it ended counts.
+        // Data that a server sent before aborting the stream is still delivered.
         let is_left = |state: &State| state.is_aborted() && (state.asked.is_none() || state.unread() == 0);
         let Some(state) = self.streams.get_mut(slot).filter(|state| !is_left(state)) else {
             return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
         };
         let read = state.read(space);
         state.owed += read as u32;
-        // A reader of all data says how much more there may be, as HAProxy does behind the last data as well.
+        // Update the window whenever the reader has caught up. Like HAProxy, do so even after a
+        // client's last data.
         let least = if state.unread() == 0 { 1 } else { self.limits.window / 2 };
         let is_due = state.owed >= least && !(state.asked.is_some() && state.ended);
         if read == 0 && !state.ended {
@@ -89,8 +91,8 @@ impl Connection {
         }
     }
 
-    /// Has the other side send as many data again as were read. Where the reader keeps up, the window is what holds the data back, so it
-    /// becomes twice as wide.
+    /// Sends a stream WINDOW_UPDATE for the data read. If the reader keeps up, the window is the
+    /// bottleneck and is doubled.
     fn allow_more(&mut self, slot: usize) {
         let wider = self.streams.iter().map(|(_, state)| state.width.saturating_sub(self.limits.window));
         let room = WIDER.saturating_sub(wider.sum());
@@ -143,7 +145,7 @@ impl Connection {
         Poll::Ready(Ok(length))
     }
 
-    /// Ends this side of a stream.
+    /// Ends the local side of a stream, with `trailers` if there are any.
     pub(super) fn finish(&mut self, slot: usize, trailers: &[u8]) {
         let Some(state) = self.streams.get_mut(slot).filter(|state| !state.is_aborted() && !state.finished)
         else {
@@ -157,7 +159,7 @@ impl Connection {
             && stream == id
             && flags >= self.sent
         {
-            // The last data have not left yet.
+            // The last DATA frame is still unsent, so set END_STREAM on it.
             self.out[flags] |= END_STREAM;
         } else {
             Frame { length: 0, kind: DATA, flags: END_STREAM, stream: id }.write(&mut self.out);
@@ -166,15 +168,16 @@ impl Connection {
         self.stir();
     }
 
-    /// Nobody reads or writes a stream any more.
+    /// Removes a stream whose handle was dropped, resetting it if it is unfinished.
     pub(super) fn release(&mut self, slot: usize) {
         let Some(state) = self.forget(slot) else { return };
         let is_whole = state.ended && state.finished;
         if !state.is_aborted() && !is_whole && state.id > 0 {
             let code = match state.finished {
-                // An answer that is whole needs no more of its request (RFC 9113 section 8.1).
+                // After a complete response, the rest of the request is not needed (RFC 9113
+                // section 8.1).
                 true if state.asked.is_none() => Code::NoError,
-                // A client that has heard nothing may ask again.
+                // No response was started, so let the client retry.
                 false if state.asked.is_none() && !state.answers => Code::Refused,
                 _ => Code::Cancel,
             };

@@ -1,31 +1,31 @@
-//! What the two sides of a connection allow each other (RFC 9113 section 6.5).
+//! Local and peer settings of an HTTP/2 connection (RFC 9113 section 6.5).
 
 use super::frame::{
     Code, ENABLE_CONNECT_PROTOCOL, ENABLE_PUSH, Frame, HEADER_TABLE_SIZE, INITIAL_WINDOW_SIZE,
     MAX_CONCURRENT_STREAMS, MAX_FRAME_SIZE, MOST, PAYLOAD, SETTINGS, WINDOW,
 };
 
-/// What this side allows the other.
+/// Limits that lb imposes on the peer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Requests at once.
+    /// Maximum number of concurrent streams.
     pub streams: u32,
-    /// Requests over a connection's life; 0: any number.
+    /// Maximum number of streams over the connection's lifetime. 0 means unlimited.
     pub total: u32,
-    /// Bytes of a body that a request may send before they are read.
+    /// Initial receive window of each stream, in bytes.
     pub window: u32,
-    /// Bytes of header fields that are remembered.
+    /// Maximum size of the HPACK dynamic table, in bytes.
     pub table: u32,
-    /// Bytes of a request's header fields.
+    /// Maximum total size of a message's header fields, in bytes.
     pub head: usize,
-    /// A request's header fields.
+    /// Maximum number of header fields in a message.
     pub headers: usize,
-    /// Odd things that a client may do before its connection is ended; 0: any number.
+    /// Number of glitches at which the connection is closed. 0 means unlimited.
     pub glitches: u32,
 }
 
 impl Limits {
-    /// Writes them for the client, who knows the standard's own values.
+    /// Writes the SETTINGS frame for a client, omitting default values.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         let standard =
             [(HEADER_TABLE_SIZE, 4096), (INITIAL_WINDOW_SIZE, WINDOW), (MAX_CONCURRENT_STREAMS, u32::MAX)];
@@ -45,7 +45,7 @@ impl Limits {
 }
 
 impl Limits {
-    /// Writes them for a server, which is to push nothing.
+    /// Writes the SETTINGS frame for a server, with push disabled.
     pub(super) fn write_for_server(&self, out: &mut Vec<u8>) {
         let own = [(HEADER_TABLE_SIZE, self.table, 4096), (INITIAL_WINDOW_SIZE, self.window, WINDOW)];
         let told = || own.iter().filter(|(_, value, standard)| value != standard);
@@ -57,14 +57,14 @@ impl Limits {
     }
 }
 
-/// What the other side allows.
+/// Settings advertised by the peer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Allowed {
-    /// Bytes of a body that a stream may bring at first.
+    /// Initial send window of each stream, in bytes.
     pub(super) window: i64,
-    /// Streams at once.
+    /// Maximum number of concurrent streams.
     pub(super) streams: u32,
-    /// Requests for other protocols (RFC 8441).
+    /// Whether extended CONNECT is enabled (RFC 8441).
     pub(super) protocols: bool,
     /// The peer has reduced its HPACK table; the next header block must start with a size update.
     pub(super) shrinks_table: bool,
@@ -77,7 +77,7 @@ impl Default for Allowed {
 }
 
 impl Allowed {
-    /// Takes settings in. By how much the windows of all streams grow or shrink.
+    /// Applies a SETTINGS payload. Returns the change to the send window of every stream.
     pub(super) fn read(&mut self, payload: &[u8]) -> Result<i64, Code> {
         let before = self.window;
         for setting in payload.chunks(6) {
@@ -93,7 +93,7 @@ impl Allowed {
                 }
                 MAX_CONCURRENT_STREAMS => self.streams = value,
                 ENABLE_CONNECT_PROTOCOL => self.protocols = value == 1,
-                // Larger frames than anybody must take gain nothing.
+                // Ignore the rest. Frames larger than the default maximum bring no benefit.
                 _ => {}
             }
         }

@@ -1,4 +1,4 @@
-//! A request on a connection of many, read and written like a connection of its own.
+//! An HTTP/2 stream, which is read and written like a dedicated connection.
 
 use super::asking::{Asked, Unanswered};
 use super::connection::Connection;
@@ -11,42 +11,42 @@ use std::io::{self, IoSlice};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
-/// What is known of a stream.
+/// State of one HTTP/2 stream.
 #[derive(Debug)]
 pub(super) struct State {
     pub(super) id: u32,
-    /// Data that have come, and how much of them is read.
+    /// Received payload, of which the first `read` bytes are consumed.
     input: Vec<u8>,
     read: usize,
-    /// Data that are still to come, where the head has said it.
+    /// Number of payload bytes still expected, if the head specified a length.
     expected: Option<u64>,
-    /// The client has ended its side.
+    /// Whether the peer has sent END_STREAM.
     pub(super) ended: bool,
-    /// Trailers as lines of HTTP/1.
+    /// Received trailers, as HTTP/1 lines.
     pub(super) trailers: Vec<u8>,
     aborted: bool,
-    /// The turn of the connection in which it began.
+    /// The connection's poll count when the stream was opened.
     pub(super) since: u32,
-    /// How much data the client takes.
+    /// Send window of the stream.
     pub(super) window: i64,
-    /// How much it may send, and how much was read since it was told.
+    /// Receive window of the stream. `owed` counts the bytes consumed since the last WINDOW_UPDATE.
     pub(super) credit: i64,
     pub(super) owed: u32,
-    /// How much it may send before anything is read.
+    /// Full size of the receive window.
     pub(super) width: u32,
-    /// This side has begun to answer.
+    /// Whether a response head has been sent.
     pub(super) answers: bool,
-    /// This side has ended.
+    /// Whether the local side has ended.
     pub(super) finished: bool,
-    /// Set where lb has sent the request.
+    /// Request state, if lb opened the stream.
     pub(super) asked: Option<Box<Asked>>,
     reader: Option<Waker>,
     writer: Option<Waker>,
 }
 
 impl State {
-    /// A request of which the head has come. `windows`: how much data the client takes and may send; `expected`: how much the
-    /// head announces.
+    /// Creates the state of a new stream. `windows` holds the send and receive windows, and
+    /// `expected` the announced body length.
     pub(super) fn new(id: u32, windows: (i64, u32), expected: Option<u64>, ended: bool) -> Self {
         Self {
             id,
@@ -69,7 +69,7 @@ impl State {
         }
     }
 
-    /// Takes data of a frame that counts as `length` bytes.
+    /// Buffers the payload of a DATA frame that counts as `length` bytes for flow control.
     pub(super) fn take(&mut self, data: &[u8], length: usize, ends: bool) -> Result<(), Code> {
         if self.ended {
             return Err(Code::StreamClosed);
@@ -97,12 +97,12 @@ impl State {
         Ok(())
     }
 
-    /// Says how much data are still to come.
+    /// Sets the number of payload bytes still expected.
     pub(super) fn expect(&mut self, data: Option<u64>) {
         self.expected = data;
     }
 
-    /// The other side ends its own; false: data are missing.
+    /// Handles END_STREAM from the peer. Returns `false` if the body is shorter than announced.
     pub(super) fn end(&mut self, trailers: Vec<u8>) -> bool {
         if matches!(self.expected, Some(1..)) {
             return false;
@@ -112,14 +112,15 @@ impl State {
         true
     }
 
-    /// Nothing more comes or goes.
+    /// Aborts the stream in both directions and wakes its reader and writer.
     pub(super) fn abort(&mut self) {
         self.aborted = true;
         self.wake_reader();
         self.wake_writer();
     }
 
-    /// Both sides have ended: of an answer of lb's own, once its stream is gone.
+    /// Returns whether a stream opened by lb is closed. A client's stream counts as open until it
+    /// is dropped.
     pub(super) fn is_over(&self) -> bool {
         self.asked.is_some() && (self.aborted || (self.ended && self.finished))
     }
@@ -128,12 +129,12 @@ impl State {
         self.aborted
     }
 
-    /// Bytes that wait to be read.
+    /// Returns the number of buffered bytes not read yet.
     pub(super) fn unread(&self) -> usize {
         self.input.len() - self.read
     }
 
-    /// Reads into `space`.
+    /// Moves buffered payload into `space` and returns its length.
     pub(super) fn read(&mut self, space: &mut [u8]) -> usize {
         let unread = self.input.get(self.read..).unwrap_or_default();
         let length = unread.len().min(space.len());
@@ -167,35 +168,35 @@ impl State {
     }
 }
 
-/// A connection, as its streams and whoever reads and writes it share it. All of them belong to one thread, so that nobody waits
-/// for the lock.
+/// Handle to a connection, shared by its streams and its I/O task. They normally run on one thread,
+/// so the lock is uncontended.
 #[derive(Clone, Debug)]
 pub struct Shared(Arc<Both>);
 
 #[derive(Debug)]
 struct Both {
     connection: Mutex<Connection>,
-    /// What leads to a server, where those who have a stream may ask about it.
+    /// Socket of a server connection, stored here so that streams can query it.
     io: Option<Mutex<Io>>,
 }
 
 impl Shared {
-    /// A connection on which nothing has come yet.
+    /// Creates a connection for a client that connected to lb.
     pub fn new(limits: Limits) -> Self {
         Self(Arc::new(Both { connection: Mutex::new(Connection::new(limits)), io: None }))
     }
 
-    /// A connection that lb has made to a client.
+    /// Creates a reverse HTTP connection that lb opened and that receives requests.
     pub fn to_client(limits: Limits) -> Self {
         Self(Arc::new(Both { connection: Mutex::new(Connection::to_client(limits)), io: None }))
     }
 
-    /// A connection to a server, which `io` leads to.
+    /// Creates a connection to a server over `io`.
     pub fn to_server(limits: Limits, io: Io) -> Self {
         Self::asking(Connection::to_server(limits), io)
     }
 
-    /// A connection that a server has made, which `io` leads to.
+    /// Creates a reverse HTTP connection over `io`, which a server opened to lb.
     pub fn from_server(limits: Limits, io: Io) -> Self {
         Self::asking(Connection::from_server(limits), io)
     }
@@ -204,8 +205,8 @@ impl Shared {
         Self(Arc::new(Both { connection: Mutex::new(connection), io: Some(Mutex::new(io)) }))
     }
 
-    /// Has the calling thread drive an idle connection to a server in place of the one that does; false: it is in use, or of
-    /// no use.
+    /// Moves an idle server connection to the calling thread. Returns `false` if it is in use or
+    /// unusable.
     pub fn take_over(&self) -> bool {
         let Some(mut io) = self.io() else { return false };
         let mut connection = self.lock();
@@ -216,35 +217,35 @@ impl Shared {
         is_moved
     }
 
-    /// What leads to the server.
+    /// Locks the socket of a server connection. `None` for a client connection.
     #[inline]
     pub fn io(&self) -> Option<MutexGuard<'_, Io>> {
         self.0.io.as_ref().map(|io| io.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The streams are the same.
+    /// Returns whether both handles refer to the same connection.
     pub fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// A stream for a request to the server; none: there is no room for it.
+    /// Opens a stream for a request to the server, or returns `None` if no more are allowed.
     pub fn open(&self) -> Option<Stream> {
         self.lock().open().map(|slot| self.stream(slot))
     }
 
-    /// The connection.
+    /// Locks the connection state.
     #[inline]
     pub fn lock(&self) -> MutexGuard<'_, Connection> {
         self.0.connection.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The stream of a request that has come.
+    /// Creates the handle for the stream in `slot`.
     pub fn stream(&self, slot: usize) -> Stream {
         Stream { connection: self.clone(), slot }
     }
 }
 
-/// A stream. One that is dropped before both sides have ended is reset.
+/// Handle to an HTTP/2 stream. Dropping it before both sides have ended resets the stream.
 #[derive(Debug)]
 pub struct Stream {
     connection: Shared,
@@ -252,23 +253,25 @@ pub struct Stream {
 }
 
 impl Stream {
-    /// Sends the head of a response, which says of its body what `frame` has; `ends`: there is none.
+    /// Sends a response head with the length given by `frame`. `ends` means that there is no body.
     #[inline]
     pub fn send_head(&self, response: &Response, frame: Frame, ends: bool) {
         self.connection.lock().send_head(self.slot, response, frame, ends);
     }
 
-    /// Ready when the request may be sent.
+    /// Returns `Ready` when `request` may be sent.
     pub fn poll_ready(&self, cx: &mut Context<'_>, request: &Request) -> Poll<()> {
         self.connection.lock().poll_ready(self.slot, cx, request)
     }
 
-    /// Sends the head of a request to a server; `ends`: it has no body. False: this server cannot be asked for that.
+    /// Sends a request head; `ends` means that it has no body. Returns `false` if the request
+    /// cannot be expressed for this server.
     pub fn send_request(&self, request: &Request, ends: bool) -> bool {
         self.connection.lock().send_request(self.slot, request, ends)
     }
 
-    /// The next head of the answer, in `response`, and what it says of what follows.
+    /// Polls for the next response head, stores it in `response` and returns its connection
+    /// options.
     pub fn poll_answer(
         &self,
         cx: &mut Context<'_>,
@@ -277,32 +280,32 @@ impl Stream {
         self.connection.lock().poll_answer(self.slot, cx, response)
     }
 
-    /// Ends the whole connection: its client is not wanted.
+    /// Closes the whole connection because its client was rejected.
     pub fn expel(&self) {
         self.connection.lock().expel(self.slot);
     }
 
-    /// The connection, as others share it.
+    /// Returns the shared handle to the stream's connection.
     pub fn shared(&self) -> &Shared {
         &self.connection
     }
 
-    /// Reads data; zero: the other side has ended its own.
+    /// Reads payload into `space`. Zero bytes means the end of the stream.
     pub fn poll_read(&self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         self.connection.lock().poll_read(self.slot, cx, space)
     }
 
-    /// Sends some data.
+    /// Sends as much of `parts` as flow control allows, in one DATA frame.
     pub fn poll_write(&self, cx: &mut Context<'_>, parts: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         self.connection.lock().poll_write(self.slot, cx, parts)
     }
 
-    /// Ends this side; `trailers` are lines of HTTP/1.
+    /// Ends the local side of the stream. `trailers` are HTTP/1 lines and may be empty.
     pub fn finish(&self, trailers: &[u8]) {
         self.connection.lock().finish(self.slot, trailers);
     }
 
-    /// Trailers of the request, as lines of HTTP/1, once the client has ended its side.
+    /// Takes the received trailers as HTTP/1 lines. Valid once the peer has ended the stream.
     pub fn take_trailers(&self) -> Vec<u8> {
         let mut connection = self.connection.lock();
         connection
@@ -312,12 +315,12 @@ impl Stream {
             .unwrap_or_default()
     }
 
-    /// The connection, for what concerns all of it.
+    /// Locks the connection, for operations that affect all streams.
     pub(crate) fn connection(&self) -> MutexGuard<'_, Connection> {
         self.connection.lock()
     }
 
-    /// Ready when the client has given the request up, or its connection is lost.
+    /// Returns `Ready` when the client has reset the stream or the connection is lost.
     pub fn poll_gone(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut connection = self.connection.lock();
         match connection.streams.get_mut(self.slot) {

@@ -1,8 +1,8 @@
-//! Header fields that both sides know by number (RFC 7541 section 2.3).
+//! HPACK static and dynamic tables (RFC 7541 section 2.3).
 
 use std::collections::VecDeque;
 
-/// Fields that every connection knows (appendix A).
+/// The static table (appendix A).
 pub(super) const STATIC: [(&[u8], &[u8]); 61] = [
     (b":authority", b""),
     (b":method", b"GET"),
@@ -67,10 +67,10 @@ pub(super) const STATIC: [(&[u8], &[u8]); 61] = [
     (b"www-authenticate", b""),
 ];
 
-/// What a field costs beside its bytes.
+/// Size overhead of a dynamic table entry, in addition to its name and value.
 const OVERHEAD: usize = 32;
 
-/// A field: where its bytes begin, how long the name is, and how long the value.
+/// A dynamic table entry: its offset in the byte buffer and the lengths of its name and value.
 #[derive(Clone, Copy, Debug)]
 struct Entry {
     at: usize,
@@ -84,7 +84,7 @@ impl Entry {
     }
 }
 
-/// Fields that a connection has brought, the latest first. It takes no memory before there is one.
+/// The dynamic table, newest entry first. Allocates nothing until the first insertion.
 #[derive(Debug)]
 pub(super) struct Table {
     bytes: Vec<u8>,
@@ -94,12 +94,12 @@ pub(super) struct Table {
 }
 
 impl Table {
-    /// An empty table of at most so many bytes.
+    /// Creates an empty table with a maximum size of `most` bytes.
     pub(super) fn new(most: usize) -> Self {
         Self { bytes: Vec::new(), entries: VecDeque::new(), size: 0, most }
     }
 
-    /// Name and value of a field, counted from 1, static ones first.
+    /// Returns the name and value at the 1-based `index`, with static entries first.
     #[inline]
     pub(super) fn get(&self, index: usize) -> Option<(&[u8], &[u8])> {
         let index = index.checked_sub(1)?;
@@ -111,7 +111,7 @@ impl Table {
         bytes.split_at_checked(entry.name)
     }
 
-    /// Changes how large it may be.
+    /// Sets the maximum size, evicting entries as needed.
     pub(super) fn resize(&mut self, most: usize) {
         self.most = most;
         self.evict(most);
@@ -128,7 +128,8 @@ impl Table {
         }
     }
 
-    /// Adds a field; older ones make room. A field that is larger than all of it leaves it empty.
+    /// Inserts a field, evicting the oldest entries. A field larger than the maximum size empties
+    /// the table.
     pub(super) fn insert(&mut self, name: &[u8], value: &[u8]) {
         let entry = Entry { at: 0, name: name.len(), value: value.len() };
         self.evict(self.most.saturating_sub(entry.size()));
@@ -144,7 +145,7 @@ impl Table {
         self.bytes.extend_from_slice(value);
     }
 
-    /// Drops the bytes of fields that are gone, which stand before all others.
+    /// Frees the bytes of evicted entries, which are at the front of the buffer.
     fn compact(&mut self) {
         let gone = self.entries.back().map_or(self.bytes.len(), |oldest| oldest.at);
         self.bytes.drain(..gone);

@@ -1,4 +1,4 @@
-//! Connections as clients lead them, by RFC 9113.
+//! Tests of the HTTP/2 server role against a simulated client (RFC 9113).
 #![allow(clippy::unwrap_used)]
 
 use super::frame::{
@@ -36,7 +36,7 @@ fn request(stream: u32, flags: u8, more: &[(&str, &str)]) -> Vec<u8> {
 }
 
 impl Client {
-    /// A client that has said hello, and heard it.
+    /// Creates a client that has completed the preface and SETTINGS exchange.
     fn new() -> Self {
         let mut client = Self { shared: Shared::new(LIMITS), streams: Vec::new() };
         let settings = client.told();
@@ -46,7 +46,7 @@ impl Client {
         client
     }
 
-    /// Sends frames; gives how many requests came of them.
+    /// Sends frames and returns the number of streams that they opened.
     fn say(&mut self, mut bytes: &[u8]) -> usize {
         let before = self.streams.len();
         let mut request = Request::default();
@@ -60,7 +60,7 @@ impl Client {
         }
     }
 
-    /// Frames that have come: type, flags, stream and payload.
+    /// Drains the frames sent to the client, as type, flags, stream ID and payload.
     fn told(&mut self) -> Vec<(u8, u8, u32, Vec<u8>)> {
         let mut connection = self.shared.lock();
         let (mut bytes, mut told) = (connection.pending().to_vec(), Vec::new());
@@ -73,7 +73,7 @@ impl Client {
         told
     }
 
-    /// How the connection or a stream has ended: the type of the last frame, its stream and its code.
+    /// Returns the type, stream ID and error code of the last frame sent to the client.
     fn end(&mut self) -> End {
         let (kind, _, stream, payload) = self.told().pop()?;
         payload.last().map(|code| (kind, stream, *code))
@@ -111,7 +111,7 @@ fn a_request_and_its_answer() {
     assert_eq!(client.write(0, b"hello"), Poll::Ready(Some(5)));
     client.streams[0].finish(b"");
     client.streams.clear();
-    // The last data say that they are the last.
+    // END_STREAM is set on the last DATA frame.
     let told = client.told();
     let window = (WINDOW_UPDATE, 0, 1, vec![0, 0, 0, 5]);
     let head = (HEADERS, END_HEADERS, 1, vec![0x88]);
@@ -119,7 +119,7 @@ fn a_request_and_its_answer() {
     assert!(client.shared.lock().is_idle());
 }
 
-/// TLS may have encrypted the last data already when they turn out to be the last.
+/// After a blocked write TLS may have encrypted the last DATA frame, so END_STREAM needs a new one.
 #[test]
 fn what_was_offered_to_the_socket_stays_as_it_is() {
     let mut client = Client::new();
@@ -165,16 +165,16 @@ fn windows_hold_back_both_sides() {
     client.say(&frame(WINDOW_UPDATE, 0, 0, &[0, 0, 0, 9]));
     assert_eq!((client.write(0, b"a"), client.write(1, &[0; 99])), (Poll::Pending, Poll::Ready(Some(9))));
     client.told();
-    // What is not read is not allowed for, what is read is.
+    // Only data that has been read is returned to the window.
     let piece = frame(DATA, 0, 1, &[0; 16_000]);
     for _ in 0..4 {
         client.say(&piece);
     }
-    // A stream that is not read leaves room for the others.
+    // A stalled stream leaves connection window for the others.
     let room = LIMITS.streams * LIMITS.window + super::send::WIDER;
     assert_eq!(client.told(), [(WINDOW_UPDATE, 0, 0, room.to_be_bytes().to_vec())]);
     assert_eq!(client.read(0), Poll::Ready(Some(vec![0; 64_000])));
-    // A reader that keeps up has the window become twice as wide.
+    // The window doubles when the reader keeps up.
     let [wider, more] = [64_000 + 65_536, 64_000_u32].map(|number| number.to_be_bytes().to_vec());
     assert_eq!(client.told(), [(WINDOW_UPDATE, 0, 1, wider), (WINDOW_UPDATE, 0, 0, more)]);
     for _ in 0..9 {
@@ -183,10 +183,10 @@ fn windows_hold_back_both_sides() {
     assert_eq!(client.end(), Some((RST_STREAM, 1, 3)));
 }
 
-/// How a connection or a stream ends: a type of frame, a stream and a code.
+/// Frame type, stream ID and error code of a GOAWAY or RST_STREAM.
 type End = Option<(u8, u32, u8)>;
 
-/// What a client must not do, and what it is told.
+/// Checks the error frame sent for each protocol violation by a client.
 #[test]
 fn broken_rules_end_a_stream_or_the_connection() {
     let open = || request(1, 0, &[]);
@@ -270,13 +270,13 @@ fn floods_end() {
         client.say(&request(at * 2 + 1, 0, &[("connection", "close")]));
     }
     assert_eq!((client.end(), client.shared.lock().glitches()), (Some((GOAWAY, 0, 11)), LIMITS.glitches));
-    // A header block in countless pieces.
+    // CONTINUATION flood.
     let mut client = Client::new();
     client.say(&frame(HEADERS, 0, 1, &[]));
     let opened: usize = (0..2000).map(|_| client.say(&frame(CONTINUATION, 0, 1, &[]))).sum();
     assert_eq!(opened, 0);
     assert_eq!(client.end(), Some((GOAWAY, 0, 11)));
-    // Requests that are given up at once count until they are ended here, too, and are odd.
+    // Rapid reset: cancelled streams count against the limit until dropped, and as glitches.
     let mut client = Client::new();
     let opened: usize = (0..50)
         .map(|at| {
@@ -307,14 +307,14 @@ fn streams_that_are_dropped_are_reset() {
     client.streams[1].send_head(&ok(), h1::Frame::Silent, true);
     client.told();
     client.streams.clear();
-    // The second one had its answer, and the first may be asked for again.
+    // The first stream is refused so that it can be retried; the second had its response.
     assert_eq!(client.told(), [(RST_STREAM, 0, 1, vec![0, 0, 0, 7]), (RST_STREAM, 0, 3, vec![0; 4])]);
     client.say(&frame(DATA, 0, 1, &[0; 16_000]));
     assert_eq!(client.told(), []);
 }
 
 proptest! {
-    /// Whatever a client sends in whatever pieces is the same, and breaks nothing.
+    /// Arbitrary frames cause no panic, and give the same result however the input is split.
     #[test]
     fn pieces_make_no_difference(
         frames in proptest::collection::vec((0_u8..11, any::<u8>(), 0_u32..6, proptest::collection::vec(any::<u8>(), 0..20)), 0..30),

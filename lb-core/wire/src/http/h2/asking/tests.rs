@@ -1,4 +1,4 @@
-//! Connections as servers lead them, by RFC 9113.
+//! Tests of the HTTP/2 client role against a simulated server (RFC 9113).
 #![allow(clippy::unwrap_used)]
 
 use super::super::frame::{
@@ -16,7 +16,7 @@ use tokio::net::UnixStream;
 const LIMITS: Limits =
     Limits { streams: 3, total: 0, window: 65_535, table: 4096, head: 16_384, headers: 100, glitches: 0 };
 
-/// A connection whose server is a test.
+/// A connection whose server side is played by the test.
 struct Server(Shared);
 
 fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -44,7 +44,7 @@ impl Server {
         assert_eq!(taken, bytes.len());
     }
 
-    /// Types, flags and streams of the frames that have come.
+    /// Drains the frames sent to the server, as type, flags and stream ID.
     fn told(&self) -> Vec<(u8, u8, u32)> {
         let mut connection = self.0.lock();
         let (bytes, mut told, mut at) = (connection.pending().to_vec(), Vec::new(), 0);
@@ -120,7 +120,7 @@ async fn what_a_server_has_not_begun_with_is_told_from_what_is_lost() {
     assert_eq!(answer(&first), Poll::Ready(Err(Unanswered::Lost)));
 }
 
-/// An answer may be whole before its request is.
+/// A response may be complete before its request is.
 #[tokio::test]
 async fn a_whole_answer_outlives_its_stream_and_its_connection() {
     let server = Server::new(LIMITS);
@@ -174,7 +174,7 @@ async fn a_connection_carries_as_many_requests_as_its_line_says() {
 }
 
 proptest! {
-    /// Whatever a server sends breaks nothing, and takes no more room than was given.
+    /// Arbitrary frames from a server cause no panic and no unbounded buffering.
     #[test]
     fn servers_may_send_anything(
         frames in proptest::collection::vec((0_u8..10, any::<u8>(), 0_u32..8, proptest::collection::vec(any::<u8>(), 0..30)), 0..60),
