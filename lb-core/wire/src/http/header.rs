@@ -1,4 +1,5 @@
-//! An ordered header block over one byte arena: parsed, edited and written without an allocation per header.
+//! Ordered header block backed by one byte arena, so that parsing, editing and writing need no
+//! allocation per header.
 
 mod arena;
 mod line;
@@ -23,27 +24,28 @@ pub struct Span {
 }
 
 impl Span {
-    /// `len` bytes from `start`.
+    /// Creates a span of `len` bytes starting at `start`.
     #[inline]
     pub fn new(start: usize, len: usize) -> Self {
-        // A head is bounded by tune.bufsize, far below 4 GiB; edits are bounded by `Headers::MAX_ARENA`.
+        // A head is bounded by `tune.bufsize`, far below 4 GiB; edits are bounded by
+        // `Headers::MAX_ARENA`.
         Self { start: start as u32, len: len as u32 }
     }
 
-    /// `len` bytes of it from offset `at`.
+    /// Returns the sub-span of up to `len` bytes at offset `at`.
     #[inline]
     pub fn part(self, at: usize, len: usize) -> Self {
         let at = at.min(self.len());
         Self { start: self.start + at as u32, len: len.min(self.len() - at) as u32 }
     }
 
-    /// How many bytes.
+    /// Returns the length in bytes.
     #[inline]
     pub fn len(self) -> usize {
         self.len as usize
     }
 
-    /// True for no bytes.
+    /// Returns whether the span has no bytes.
     #[inline]
     pub fn is_empty(self) -> bool {
         self.len == 0
@@ -55,26 +57,26 @@ impl Span {
     }
 }
 
-/// A part of a text that is stored.
+/// One piece of a value to concatenate in the arena.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Part<'a> {
-    /// The text is in the arena already.
+    /// Bytes that are already in the arena.
     Known(Span),
     New(&'a [u8]),
 }
 
-/// A header: where its name and value are.
+/// Location of one header's name and value in the arena.
 #[derive(Clone, Copy, Debug)]
 struct Slot {
     name: Span,
     value: Span,
     id: HeaderId,
-    /// Name and value stand in the arena as a line of HTTP/1.
+    /// Whether the name and value are stored as a contiguous HTTP/1 header line.
     is_line: bool,
 }
 
 impl Slot {
-    /// The name and the value of a line that begins at `start`.
+    /// Creates the slot for a `name: value` line at `start`, given the lengths of both parts.
     #[inline]
     fn line(start: usize, name: usize, value: usize, id: HeaderId) -> Self {
         let (name, value) = (Span::new(start, name), Span::new(start + name + 2, value));
@@ -90,15 +92,15 @@ impl Slot {
 pub struct Headers {
     arena: Arena,
     slots: Vec<Slot>,
-    /// Ids that headers have, or had: most are looked for in vain.
+    /// Bit set of the header IDs added so far, to speed up the common lookup of an absent header.
     ids: u32,
 }
 
 impl Headers {
-    /// Most bytes that one message's head and all its edits may take.
+    /// Maximum arena size in bytes, for one message head and all its edits.
     pub const MAX_ARENA: usize = 1 << 20;
 
-    /// Forgets everything, keeping the memory.
+    /// Removes all headers and stored bytes, keeping the allocations.
     #[inline]
     pub fn clear(&mut self) {
         self.arena.truncate(0);
@@ -112,20 +114,21 @@ impl Headers {
         self.slots.push(slot);
     }
 
-    /// All headers with an id, which most heads have none of.
+    /// Iterates over the headers with `id`, skipping the scan if there are none.
     #[inline]
     fn slots_of(&self, id: HeaderId) -> impl DoubleEndedIterator<Item = &Slot> {
         let slots = if self.ids & id.bit() == 0 { &[][..] } else { &self.slots };
         slots.iter().filter(move |slot| slot.id == id)
     }
 
-    /// Bytes that were ever stored, also those of headers that are gone: about as many as the head has now, or more.
+    /// Returns the number of bytes in the arena, including removed headers. This is roughly an
+    /// upper bound on the head's size.
     #[inline]
     pub fn stored(&self) -> usize {
         self.arena.len()
     }
 
-    /// Adds bytes to the arena; an empty span once [`Self::MAX_ARENA`] is reached.
+    /// Appends bytes to the arena. Returns an empty span if that would exceed [`Self::MAX_ARENA`].
     #[inline]
     pub fn store(&mut self, bytes: &[u8]) -> Span {
         if self.arena.len() + bytes.len() > Self::MAX_ARENA {
@@ -136,7 +139,7 @@ impl Headers {
         Span::new(start, bytes.len())
     }
 
-    /// For the codec: what `write` appends to the arena.
+    /// Lets `write` append to the arena and returns the span that it wrote.
     #[inline]
     pub(crate) fn store_with<E>(
         &mut self,
@@ -147,7 +150,7 @@ impl Headers {
         Ok(Span::new(start, self.arena.len() - start))
     }
 
-    /// For the codec: a text made of others.
+    /// Stores the concatenation of `parts` in the arena.
     pub(crate) fn store_joined(&mut self, parts: &[Part<'_>]) -> Span {
         let start = self.arena.len();
         for part in parts {
@@ -162,31 +165,32 @@ impl Headers {
         Span::new(start, self.arena.len() - start)
     }
 
-    /// For the codec: forgets what was stored since there were so many bytes.
+    /// Truncates the arena to `stored` bytes.
     #[inline]
     pub(crate) fn rewind(&mut self, stored: usize) {
         self.arena.truncate(stored);
     }
 
-    /// Bytes of a span of this block's arena.
+    /// Returns the bytes of a span in this block's arena.
     #[inline]
     pub fn bytes(&self, span: Span) -> &[u8] {
         self.arena.get(span.range())
     }
 
-    /// For the codec: where in a span the first byte is for which `odd` sets all bits.
+    /// Returns the offset of the first byte in `span` that the SIMD predicate `odd` matches.
     #[inline]
     pub(crate) fn first_in(&self, span: Span, odd: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         scan::first(self.arena.from(span.start as usize), span.len(), odd)
     }
 
-    /// For the codec: the same in the value of the header pushed last.
+    /// Returns the offset of the first byte in the last header's value that the SIMD predicate
+    /// `odd` matches.
     #[inline]
     pub(crate) fn first_in_last(&self, odd: impl Fn(u8x16) -> u8x16) -> Option<usize> {
         self.slots.last().and_then(|slot| self.first_in(slot.value, odd))
     }
 
-    /// For the codec: appends a header whose bytes are already in the arena; lower-cases the name in place.
+    /// Appends a header whose bytes are already in the arena, lower-casing the name in place.
     #[inline]
     pub(crate) fn push_parsed(&mut self, name: Span, value: Span) -> HeaderId {
         let bytes = self.arena.get_mut(name.range());
@@ -196,8 +200,9 @@ impl Headers {
         id
     }
 
-    /// For the codec: takes lines, until there are `most`, up to one whose id has to be seen. None: the next line asks
-    /// for a closer look, or is the end of the head.
+    /// Fast path that parses header lines until there are `most` headers or one needs special
+    /// handling, and returns that one's ID and size. Returns `None` if the next line needs the slow
+    /// path or ends the head.
     #[inline]
     pub(crate) fn take_lines(
         &mut self,
@@ -229,7 +234,7 @@ impl Headers {
         special
     }
 
-    /// Appends a line; none: there is no room for it.
+    /// Stores a `name: value` line and returns its offset, or `None` if the arena is full.
     #[inline]
     fn push_line(&mut self, name: &[u8], value: &[u8]) -> Option<usize> {
         let start = self.arena.len();
@@ -242,25 +247,25 @@ impl Headers {
         Some(start)
     }
 
-    /// For the codec: the value of the header pushed last.
+    /// Returns the value of the most recently added header.
     #[inline]
     pub(crate) fn last_value(&self) -> &[u8] {
         self.slots.last().map(|slot| self.bytes(slot.value)).unwrap_or_default()
     }
 
-    /// For the codec: the name of the header pushed last.
+    /// Returns the name of the most recently added header.
     #[inline]
     pub(crate) fn last_name(&self) -> &[u8] {
         self.slots.last().map(|slot| self.bytes(slot.name)).unwrap_or_default()
     }
 
-    /// For the codec: takes the header pushed last out again.
+    /// Removes the most recently added header.
     #[inline]
     pub(crate) fn pop(&mut self) {
         self.slots.pop();
     }
 
-    /// For the codec: gives the header pushed last another value.
+    /// Replaces the value of the most recently added header.
     #[inline]
     pub(crate) fn replace_last(&mut self, value: &[u8]) {
         let value = self.store(value);
@@ -279,7 +284,7 @@ impl Headers {
         self.push(Slot::line(start, name.len(), value.len(), id));
     }
 
-    /// Appends a header whose name is prepared.
+    /// Appends a header with a precomputed name.
     #[inline]
     pub fn append_key(&mut self, key: &HeaderKey, value: &[u8]) {
         if let Some(start) = self.push_line(key.name(), value) {
@@ -287,73 +292,74 @@ impl Headers {
         }
     }
 
-    /// How many headers there are.
+    /// Returns the number of headers.
     #[inline]
     pub fn len(&self) -> usize {
         self.slots.len()
     }
 
-    /// Bytes of all names and values, and 1 for their end: see [`super::Request::counted_size`].
+    /// Returns the total length of all names and values, plus 1 for the end of the headers; see
+    /// [`super::Request::counted_size`].
     #[inline]
     pub fn counted_size(&self) -> u64 {
         1 + self.slots.iter().map(|slot| (slot.name.len() + slot.value.len()) as u64).sum::<u64>()
     }
 
-    /// True for none.
+    /// Returns whether there are no headers.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
-    /// All headers in order: lower-case name, value.
+    /// Iterates over all headers in order, as lower-case name and value.
     #[inline]
     pub fn iter(&self) -> impl DoubleEndedIterator<Item = (&[u8], &[u8])> {
         self.slots.iter().map(|slot| (self.bytes(slot.name), self.bytes(slot.value)))
     }
 
-    /// All headers in order with their ids.
+    /// Iterates over all headers in order, as ID, name and value.
     #[inline]
     pub fn iter_ids(&self) -> impl DoubleEndedIterator<Item = (HeaderId, &[u8], &[u8])> {
         self.slots.iter().map(|slot| (slot.id, self.bytes(slot.name), self.bytes(slot.value)))
     }
 
-    /// A header with the id of `key` is what that names.
+    /// Returns whether `slot`, which must have the ID of `key`, also has its name.
     #[inline]
     fn matches(&self, slot: &Slot, key: &HeaderKey) -> bool {
         key.id() != HeaderId::Other || self.bytes(slot.name) == key.name()
     }
 
-    /// All values of a header, whole lines, in order.
+    /// Iterates over the values of the header `key` in order, without splitting lists.
     #[inline]
     pub fn values<'a>(&'a self, key: &'a HeaderKey) -> impl DoubleEndedIterator<Item = &'a [u8]> {
         self.slots_of(key.id()).filter(move |slot| self.matches(slot, key)).map(|slot| self.bytes(slot.value))
     }
 
-    /// All values of one of lb's own headers, whole lines, in order.
+    /// Iterates over the values of a well-known header in order, without splitting lists.
     #[inline]
     pub fn values_of(&self, id: HeaderId) -> impl DoubleEndedIterator<Item = &[u8]> {
         self.slots_of(id).map(|slot| self.bytes(slot.value))
     }
 
-    /// The first value of one of lb's own headers.
+    /// Returns the first value of a well-known header.
     #[inline]
     pub fn first_of(&self, id: HeaderId) -> Option<&[u8]> {
         self.slots_of(id).next().map(|slot| self.bytes(slot.value))
     }
 
-    /// The value of the last header with this id.
+    /// Returns the last value of a well-known header.
     #[inline]
     pub fn last_of(&self, id: HeaderId) -> Option<&[u8]> {
         self.slots_of(id).next_back().map(|slot| self.bytes(slot.value))
     }
 
-    /// True when the header is there.
+    /// Returns whether the header `key` is present.
     #[inline]
     pub fn contains(&self, key: &HeaderKey) -> bool {
         self.slots_of(key.id()).any(|slot| self.matches(slot, key))
     }
 
-    /// Removes every occurrence; true when there was one.
+    /// Removes all occurrences of the header `key`. Returns whether there were any.
     #[inline]
     pub fn remove(&mut self, key: &HeaderKey) -> bool {
         if self.ids & key.id().bit() == 0 {
@@ -366,13 +372,14 @@ impl Headers {
         self.slots.len() != before
     }
 
-    /// Removes every header of one of lb's own ids.
+    /// Removes all occurrences of a well-known header.
     #[inline]
     pub fn remove_of(&mut self, id: HeaderId) {
         self.slots.retain(|slot| slot.id != id);
     }
 
-    /// Takes `close` and `keep-alive` out of `Connection`, where rules have put them; true: it said `close`.
+    /// Removes any `close` and `keep-alive` tokens that rules added to `Connection`. Returns
+    /// whether `close` was present.
     #[inline]
     pub fn take_close(&mut self) -> bool {
         self.first_of(HeaderId::Connection).is_some() && self.take_close_token()
@@ -403,28 +410,30 @@ impl Headers {
         close
     }
 
-    /// `Connection` says `upgrade`.
+    /// Returns whether `Connection` contains the `upgrade` token.
     #[inline]
     pub fn upgrades(&self) -> bool {
         let mut lines = self.values_of(HeaderId::Connection);
         lines.any(|value| list_elements(value).any(|token| token.eq_ignore_ascii_case(b"upgrade")))
     }
 
-    /// Removes headers that `drop` says to, given lower-case name and value.
+    /// Removes the headers for which `drop`, given the lower-case name and the value, returns
+    /// `true`.
     #[inline]
     pub fn remove_if(&mut self, mut drop: impl FnMut(&[u8], &[u8]) -> bool) {
         let arena = &self.arena;
         self.slots.retain(|slot| !drop(arena.get(slot.name.range()), arena.get(slot.value.range())));
     }
 
-    /// Removes every occurrence, then appends one.
+    /// Replaces all occurrences of the header `key` with a single one at the end.
     #[inline]
     pub fn set(&mut self, key: &HeaderKey, value: &[u8]) {
         self.remove(key);
         self.append_key(key, value);
     }
 
-    /// Offers each value of a header to `edit`, which gives the new value or none to leave it.
+    /// Calls `edit` on each value of the header `key`. It returns the replacement, or `None` to
+    /// keep the value.
     #[inline]
     pub fn edit_values(&mut self, key: &HeaderKey, mut edit: impl FnMut(&[u8]) -> Option<Vec<u8>>) {
         for index in 0..self.slots.len() {
@@ -445,8 +454,8 @@ impl Headers {
         self.write_lines_but(|_| false, out, |_, _, _, _| {});
     }
 
-    /// The same, but that headers which are `odd` are written by `write`, given id, name and value. Lines that still stand as
-    /// they came are copied together.
+    /// Writes all headers as HTTP/1 lines, delegating those whose ID matches `odd` to `write`.
+    /// Adjacent unmodified lines are copied in one piece.
     #[inline]
     pub(crate) fn write_lines_but(
         &self,

@@ -1,36 +1,36 @@
-//! One of the ends of an exchange: a connection of its own that carries HTTP/1, or one of the many streams of an HTTP/2
-//! connection. Bodies are read and written alike; heads are text on the one and fields on the other.
+//! Transport for one side of an exchange: a dedicated HTTP/1 connection or one HTTP/2 stream.
+//! Bodies use the same interface on both; heads are text in HTTP/1 and header fields in HTTP/2.
 
 use super::h2::Stream;
 use crate::net::{Buffer, Deadline, Fail, Io, Marking, read_once, write_whole};
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
-/// The client's or the server's end of an exchange.
+/// Transport to the client or the server of an exchange.
 #[derive(Debug)]
 pub enum Link {
-    /// A connection, which carries one exchange after the other.
+    /// An HTTP/1 connection, which carries exchanges sequentially.
     Own(Io),
-    /// A stream, which ends with its exchange.
+    /// An HTTP/2 stream, which carries a single exchange.
     Stream(Stream),
 }
 
-/// What bodies are read from and written to.
+/// Endpoint that bodies are read from and written to.
 pub trait End {
-    /// Reads into `space`; zero bytes: the peer has ended its side.
+    /// Reads into `space`. Zero bytes means EOF.
     fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>>;
-    /// Writes some of `bytes`.
+    /// Writes a prefix of `bytes` and returns its length.
     fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>>;
-    /// Writes some of `parts`.
+    /// Performs a vectored write and returns the number of bytes written.
     fn poll_write_vectored(&mut self, cx: &mut Context<'_>, parts: &[IoSlice<'_>])
     -> Poll<io::Result<usize>>;
-    /// Acknowledges what has come so far: see [`Io::acknowledge`].
+    /// Sends an immediate TCP ACK for the data received so far; see [`Io::acknowledge`].
     fn acknowledge(&self);
-    /// Trailers that no chunk has brought, as lines, once the peer has ended its side.
+    /// Takes the trailers that arrived outside chunked encoding, as HTTP/1 lines. Valid after EOF.
     fn take_trailers(&mut self) -> Vec<u8> {
         Vec::new()
     }
-    /// The message is whole; `trailers` are those that no chunk has taken along.
+    /// Marks the end of the message. `trailers` are those not already sent with chunked encoding.
     fn finish(&mut self, _trailers: &[u8]) {}
 }
 
@@ -113,7 +113,7 @@ impl End for Link {
 }
 
 impl Link {
-    /// Reads the first bytes of a message: see [`Io::poll_read_first`].
+    /// Reads the first bytes of a message; see [`Io::poll_read_first`].
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
@@ -122,7 +122,7 @@ impl Link {
         }
     }
 
-    /// The stream, if it is one.
+    /// Returns the HTTP/2 stream, or `None` for an HTTP/1 connection.
     #[inline]
     pub fn stream(&self) -> Option<&Stream> {
         match self {
@@ -131,7 +131,8 @@ impl Link {
         }
     }
 
-    /// Does something with the connection below; none: it is a client's that others share.
+    /// Calls `act` with the underlying connection. Returns `None` for a stream of a client's HTTP/2
+    /// connection.
     #[inline]
     pub fn with_io<T>(&self, act: impl FnOnce(&Io) -> T) -> Option<T> {
         match self {
@@ -140,17 +141,17 @@ impl Link {
         }
     }
 
-    /// Ready when there may be something to read, an end or an error included.
+    /// Polls for read readiness, which includes EOF and errors.
     #[inline]
     pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
             Self::Own(io) => io.poll_read_ready(cx),
-            // A request is there when its stream is.
+            // A stream is only created once its request has arrived.
             Self::Stream(_) => Poll::Ready(Ok(())),
         }
     }
 
-    /// Ends our side for writing.
+    /// Shuts down the write side.
     #[inline]
     pub fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
@@ -162,10 +163,10 @@ impl Link {
         }
     }
 
-    /// Reads once into the buffer; zero: the peer has ended its side.
+    /// Reads once into `buffer`. Returns 0 at EOF.
     ///
     /// # Errors
-    /// The deadline came first, or the transport failed.
+    /// Fails if the deadline expires or the transport fails.
     #[inline]
     pub async fn read(&mut self, buffer: &mut Buffer, deadline: &mut Deadline) -> Result<usize, Fail> {
         read_once(buffer, deadline, |cx, space| self.poll_read(cx, space)).await
@@ -174,27 +175,27 @@ impl Link {
     /// Writes all of `bytes`.
     ///
     /// # Errors
-    /// As [`Self::read`]'s.
+    /// Fails like [`Self::read`].
     #[inline]
     pub async fn write_all(&mut self, bytes: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
         write_whole(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
-    /// Has the coming close be a reset. Of a stream that is dropped before its end it always is.
+    /// Makes the next close a TCP reset. An unfinished stream is always reset when dropped.
     pub fn reset_on_close(&self) {
         if let Self::Own(io) = self {
             io.reset_on_close();
         }
     }
 
-    /// Has a client who is rejected lose its whole connection, and not a stream alone.
+    /// Closes the whole HTTP/2 connection of a rejected client, not just this stream.
     pub fn expel(&self) {
         if let Self::Stream(stream) = self {
             stream.expel();
         }
     }
 
-    /// Has the connection end without a word: see [`Io::vanish`].
+    /// Makes the connection close without notifying the peer (`silent-drop`); see [`Io::vanish`].
     pub fn vanish(&self, ttl: u8) {
         match self {
             Self::Own(io) => io.vanish(ttl),
@@ -202,7 +203,7 @@ impl Link {
         }
     }
 
-    /// Has the connection's packets marked.
+    /// Applies the packet marking to the connection.
     #[inline]
     pub fn mark(&self, marking: Marking) {
         match self {

@@ -1,4 +1,4 @@
-//! A request and a response, as typed messages that are always written anew.
+//! Typed request and response heads, which are always re-serialised for forwarding.
 
 use super::header::{HeaderId, HeaderKey, Headers, Span};
 use super::scan;
@@ -15,12 +15,12 @@ pub enum Version {
     /// HTTP/1.1.
     #[default]
     Http11,
-    /// HTTP/2: as received, for what is sent is said by who writes it.
+    /// HTTP/2. Describes the received message; the sending codec determines the outgoing version.
     Http2,
 }
 
 impl Version {
-    /// As in a start line.
+    /// Returns the version as written in a start line.
     #[inline]
     pub fn as_str(self) -> &'static str {
         match self {
@@ -44,12 +44,12 @@ pub enum Method {
     Options,
     Connect,
     Trace,
-    /// Any other token; its text is in the request.
+    /// Any other method. The request stores its text.
     Other,
 }
 
 impl Method {
-    /// The method of a token (case-sensitive, RFC 9110 9.1).
+    /// Parses a method token (case-sensitive, RFC 9110 9.1).
     #[inline]
     pub fn of(token: &[u8]) -> Self {
         match token {
@@ -66,46 +66,48 @@ impl Method {
     }
 }
 
-/// How a message's body ends.
+/// How a message's body is delimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Framing {
-    /// There is none.
+    /// The message has no body.
     #[default]
     None,
-    /// `Content-Length`.
+    /// Delimited by `Content-Length`.
     Length(u64),
-    /// `Transfer-Encoding: chunked`.
+    /// Delimited by `Transfer-Encoding: chunked`.
     Chunked,
-    /// All until the sender ends its side: a server of HTTP/1 its connection, a client of HTTP/2 its stream.
+    /// Delimited by the sender's close: of the connection for an HTTP/1 server, or of the stream
+    /// for an HTTP/2 client.
     UntilClose,
 }
 
-/// A request head, and what the client's bytes said about its body.
+/// A request head and the framing of its body.
 #[derive(Debug, Default)]
 pub struct Request {
-    /// Headers, and the arena of the start line.
+    /// Headers, whose arena also stores the start line.
     pub headers: Headers,
-    /// The method.
+    /// Parsed method.
     pub method: Method,
     method_text: Span,
     target: Span,
-    /// The path within the target, without the query: rules ask for it again and again.
+    /// Path within the target, without the query. Cached because rules fetch it often.
     path: Span,
     original: Span,
-    /// As received.
+    /// HTTP version as received.
     pub version: Version,
-    /// The name of another protocol, which goes on as it is.
+    /// Name of a non-HTTP protocol from the start line, forwarded unchanged.
     protocol: Option<Span>,
-    /// How the body ends.
+    /// Framing of the body.
     pub framing: Framing,
-    /// The target names scheme and authority as every one of HTTP/2 does: a server of HTTP/1 is asked for the path.
+    /// Whether the target is absolute only because it came from HTTP/2 pseudo-headers. An HTTP/1
+    /// server then gets the origin form.
     pub is_abridged: bool,
-    /// The client has said that it means `http`, and not `https`.
+    /// Whether the client specified the `http` scheme rather than `https`.
     pub is_plain: bool,
 }
 
 impl Request {
-    /// Forgets everything, keeping the memory.
+    /// Resets the request, keeping its allocations.
     #[inline]
     pub fn clear(&mut self) {
         self.headers.clear();
@@ -122,7 +124,7 @@ impl Request {
         self.version = version;
     }
 
-    /// Sets the target, and where its path is.
+    /// Sets the target and locates its path.
     #[inline]
     fn aim(&mut self, target: Span) {
         self.target = target;
@@ -131,7 +133,7 @@ impl Request {
         self.path = path.part(0, length);
     }
 
-    /// The protocol of the start line.
+    /// Returns the protocol text of the start line, such as `HTTP/1.1`.
     #[inline]
     pub fn protocol(&self) -> &[u8] {
         match self.protocol {
@@ -140,13 +142,13 @@ impl Request {
         }
     }
 
-    /// Keeps the name of another protocol.
+    /// Stores the name of a non-HTTP protocol.
     #[inline]
     pub(crate) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);
     }
 
-    /// The method's text.
+    /// Returns the method as text.
     #[inline]
     pub fn method_text(&self) -> &[u8] {
         self.headers.bytes(self.method_text)
@@ -159,23 +161,23 @@ impl Request {
         self.method = Method::of(token);
     }
 
-    /// The request target as it will be sent: origin, absolute, authority or asterisk form (RFC 9112 3.2).
+    /// Returns the request target in origin, absolute, authority or asterisk form (RFC 9112 3.2).
     #[inline]
     pub fn target(&self) -> &[u8] {
         self.headers.bytes(self.target)
     }
 
-    /// The target as a server of HTTP/1 is asked for it.
+    /// Returns the target to send to an HTTP/1 server.
     #[inline]
     pub(crate) fn asked_target(&self) -> &[u8] {
         match self.is_abridged {
             false => self.target(),
-            // Only OPTIONS asks about a server as a whole.
+            // Only a server-wide OPTIONS request has no path.
             true => Some(self.path_and_query()).filter(|path| !path.is_empty()).unwrap_or(b"*"),
         }
     }
 
-    /// The protocol in which a server of HTTP/1 is asked.
+    /// Returns the protocol text to send to an HTTP/1 server.
     #[inline]
     pub(crate) fn asked_protocol(&self) -> &[u8] {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
@@ -188,7 +190,7 @@ impl Request {
         self.aim(target);
     }
 
-    /// For the codec: replaces the target in its normal form, which logs show as well.
+    /// Replaces the target with its normalised form, including in the request line that is logged.
     #[inline]
     pub(crate) fn set_tidy_target(&mut self, target: &[u8]) {
         let line = self.original_line();
@@ -199,27 +201,27 @@ impl Request {
         self.aim(self.original.part(at, target.len()));
     }
 
-    /// The request line as received, without its end of line.
+    /// Returns the request line as received, without its line ending.
     #[inline]
     pub fn original_line(&self) -> &[u8] {
         self.headers.bytes(self.original)
     }
 
-    /// The target's path with its query: what follows scheme and authority in the absolute form.
-    /// Empty for the asterisk and authority forms.
+    /// Returns the target's path and query, without scheme and authority. Empty for the asterisk
+    /// and authority forms.
     #[inline]
     pub fn path_and_query(&self) -> &[u8] {
         let target = self.target();
         target.get(path_start(target)..).unwrap_or_default()
     }
 
-    /// The path without the query.
+    /// Returns the path without the query.
     #[inline]
     pub fn path(&self) -> &[u8] {
         self.headers.bytes(self.path)
     }
 
-    /// The query after `?`; none without one.
+    /// Returns the query after the `?`, if there is one.
     #[inline]
     pub fn query(&self) -> Option<&[u8]> {
         let whole = self.path_and_query();
@@ -235,7 +237,8 @@ impl Request {
         self.set_target(&whole);
     }
 
-    /// Replaces the whole target; the authority of an absolute one goes into `Host`, so that both say the same.
+    /// Replaces the whole target. The authority of an absolute target is copied to `Host` to keep
+    /// them consistent.
     #[inline]
     pub fn set_uri(&mut self, target: &[u8]) {
         self.set_target(target);
@@ -248,7 +251,8 @@ impl Request {
         }
     }
 
-    /// Puts `Host`, which a rule has changed, into a target that names an authority, so that both say the same.
+    /// Copies `Host` into the target's authority, if it has one, to keep them consistent after a
+    /// rule changed the header.
     #[inline]
     pub fn follow_host(&mut self) {
         let (target, connect) = (self.target(), self.method == Method::Connect);
@@ -262,16 +266,18 @@ impl Request {
         }
     }
 
-    /// Bytes that logs (`%U`) and statistics count for this head. HAProxy counts its own form of a message: 20 for the
-    /// start line beside its parts, names and values without separators, 1 for the end of the headers. To these come
-    /// the bytes of the body, 1 for the end of a chunked one, and trailers as headers.
+    /// Returns the size of this head for logs (`%U`) and statistics. HAProxy counts its internal
+    /// representation: the start line's parts plus 20, names and values without separators, and 1
+    /// for the end of the headers. The body adds its payload, 1 for the end of chunked encoding,
+    /// and trailers counted like headers.
     #[inline]
     pub fn counted_size(&self) -> u64 {
         let line = self.method_text.len() + self.target.len() + self.protocol().len();
         20 + line as u64 + self.headers.counted_size()
     }
 
-    /// The authority: of an absolute or authority target, else the `Host` header. Port included.
+    /// Returns the authority, including any port, from an absolute-form or authority-form target,
+    /// or else from `Host`.
     #[inline]
     pub fn authority(&self) -> Option<&[u8]> {
         let target = self.target();
@@ -285,7 +291,7 @@ impl Request {
     }
 }
 
-/// Where the authority of an absolute target starts.
+/// Returns the offset of the authority in an absolute-form target.
 #[inline]
 fn scheme_end(target: &[u8]) -> Option<usize> {
     if target.first() == Some(&b'/') || target.first() == Some(&b'*') {
@@ -294,7 +300,7 @@ fn scheme_end(target: &[u8]) -> Option<usize> {
     memchr::memmem::find(target, b"://").map(|at| at + 3)
 }
 
-/// Where the path of a target starts; its length for none.
+/// Returns the offset of the path in `target`, or its length if it has no path.
 #[inline]
 pub fn path_start(target: &[u8]) -> usize {
     if target.first() == Some(&b'/') {
@@ -309,26 +315,27 @@ pub fn path_start(target: &[u8]) -> usize {
     }
 }
 
-/// A response head, and how its body ends.
+/// A response head and the framing of its body.
 #[derive(Debug, Default)]
 pub struct Response {
-    /// Headers, and the arena of the start line.
+    /// Headers, whose arena also stores the start line.
     pub headers: Headers,
     /// The status code.
     pub status: u16,
     reason: Span,
-    /// As received.
+    /// HTTP version as received.
     pub version: Version,
-    /// The name of another protocol, which goes on as it is.
+    /// Name of a non-HTTP protocol from the start line, forwarded unchanged.
     protocol: Option<Span>,
-    /// How the body ends.
+    /// Framing of the body.
     pub framing: Framing,
-    /// The head's size as HAProxy counts it for logs (`%B`): of names, values and the start line, as received.
+    /// Size of the received head as HAProxy counts it for logs (`%B`): header names, values and the
+    /// start line.
     pub weight: u64,
 }
 
 impl Response {
-    /// Forgets everything, keeping the memory.
+    /// Resets the response, keeping its allocations.
     #[inline]
     pub fn clear(&mut self) {
         self.headers.clear();
@@ -342,7 +349,7 @@ impl Response {
         self.version = version;
     }
 
-    /// The protocol of the start line.
+    /// Returns the protocol text of the start line, such as `HTTP/1.1`.
     #[inline]
     pub fn protocol(&self) -> &[u8] {
         match self.protocol {
@@ -351,25 +358,25 @@ impl Response {
         }
     }
 
-    /// The protocol in which a client of HTTP/1 is answered.
+    /// Returns the protocol text to send to an HTTP/1 client.
     #[inline]
     pub(crate) fn told_protocol(&self) -> &[u8] {
         if self.version == Version::Http2 { b"HTTP/1.1" } else { self.protocol() }
     }
 
-    /// Keeps the name of another protocol.
+    /// Stores the name of a non-HTTP protocol.
     #[inline]
     pub(crate) fn set_protocol(&mut self, name: Span) {
         self.protocol = Some(name);
     }
 
-    /// The reason phrase.
+    /// Returns the reason phrase.
     #[inline]
     pub fn reason(&self) -> &[u8] {
         self.headers.bytes(self.reason)
     }
 
-    /// Bytes that logs (`%B`) and statistics count for this head: see [`Request::counted_size`].
+    /// Returns the size of this head for logs (`%B`) and statistics; see [`Request::counted_size`].
     #[inline]
     pub fn counted_size(&self) -> u64 {
         // The status has three digits.
@@ -395,7 +402,7 @@ mod tests {
         request
     }
 
-    /// Recorded from the logs of haproxy 2.6.12.
+    /// Expected sizes were recorded from the logs of HAProxy 2.6.12.
     #[test]
     fn sizes_are_counted_as_haproxy_counts() {
         let mut message = request(b"/x");

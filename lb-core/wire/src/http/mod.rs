@@ -1,4 +1,4 @@
-//! HTTP messages, the codecs of HTTP/1 and HTTP/2, and what carries them.
+//! HTTP messages, the HTTP/1 and HTTP/2 codecs, and their transports.
 
 pub mod h1;
 pub mod h2;

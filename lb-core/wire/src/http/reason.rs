@@ -1,6 +1,6 @@
-//! Reason phrases of statuses.
+//! Default reason phrases for status codes.
 
-/// The reason phrase of a status, as HAProxy writes it.
+/// Returns HAProxy's reason phrase for `status`.
 pub fn reason(status: u16) -> &'static str {
     match status {
         100 => "Continue",

@@ -1,8 +1,9 @@
-//! Looking for bytes, many at a time.
+//! SIMD byte search, 16 bytes at a time.
 
 use wide::u8x16;
 
-/// The place of the first of `length` bytes for which `odd` sets all bits. `text` may go on behind them, which costs less than an end.
+/// Returns the offset of the first of `length` bytes whose lane the predicate `odd` sets. `text`
+/// may be longer than `length`, which avoids the slower padded tail.
 #[inline]
 pub(super) fn first(text: &[u8], length: usize, odd: impl Fn(u8x16) -> u8x16) -> Option<usize> {
     let mut at = 0;
@@ -19,7 +20,7 @@ pub(super) fn first(text: &[u8], length: usize, odd: impl Fn(u8x16) -> u8x16) ->
     None
 }
 
-/// Fewer than 16 bytes, with zeros behind them.
+/// Pads fewer than 16 bytes with zeros.
 #[inline(never)]
 fn filled(rest: &[u8]) -> [u8; 16] {
     let mut part = [0; 16];
@@ -27,20 +28,20 @@ fn filled(rest: &[u8]) -> [u8; 16] {
     part
 }
 
-/// All bits of each byte that is one.
+/// Returns a lane mask of the bytes equal to `one`.
 #[inline]
 pub(super) fn is(bytes: u8x16, one: u8) -> u8x16 {
     bytes.cmp_eq(u8x16::splat(one))
 }
 
-/// All bits of each byte that is of a range.
+/// Returns a lane mask of the bytes in `first..=last`.
 #[inline]
 pub(super) fn is_within(bytes: u8x16, first: u8, last: u8) -> u8x16 {
     let above = bytes - u8x16::splat(first);
     above.min(u8x16::splat(last - first)).cmp_eq(above)
 }
 
-/// All bits of each control character below a blank.
+/// Returns a lane mask of the control characters below 0x20.
 #[inline]
 pub(super) fn is_control(bytes: u8x16) -> u8x16 {
     bytes.min(u8x16::splat(0x1f)).cmp_eq(bytes)

@@ -1,9 +1,9 @@
-//! Bodies: which of the bytes at hand are data, and when the body ends. No bytes are copied.
+//! Zero-copy body decoder that separates payload from framing and detects the end of the body.
 
 use crate::http::message::Framing;
 use memchr::memchr;
 
-/// Where the reading of a body stands.
+/// Decoder state of one body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Body {
     state: State,
@@ -14,38 +14,38 @@ enum State {
     Done,
     Length(u64),
     UntilClose,
-    /// At a chunk's size line.
+    /// Expecting a chunk's size line.
     Size,
-    /// In a chunk's data, that many bytes left.
+    /// Inside a chunk's data, with the number of bytes left.
     Data(u64),
-    /// At the line end after a chunk's data.
+    /// Expecting the CRLF after a chunk's data.
     DataEnd,
-    /// Before the trailers.
+    /// Expecting the trailers.
     Trailers,
 }
 
-/// What the bytes at hand are.
+/// Classification of the next input bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Progress {
-    /// That many bytes of framing come first: drop them and ask again.
+    /// This many bytes are framing. Discard them and call `step` again.
     Skip(usize),
-    /// That many bytes are data (at least one).
+    /// This many bytes are payload (at least one).
     Data(usize),
-    /// The body ends after that many bytes: trailer lines of the first number, then framing.
+    /// The body ends. Holds the lengths of the trailer lines and of the blank line after them.
     End(usize, usize),
     /// More bytes are needed.
     More,
 }
 
-/// Broken chunked coding.
+/// Error for invalid chunked encoding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BodyError;
 
-/// Longest size line with its extensions; a longer one is refused.
+/// Maximum length of a chunk size line, including extensions.
 const MAX_SIZE_LINE: usize = 4096;
 
 impl Body {
-    /// A body that has not been read yet.
+    /// Creates a decoder for a body with the given framing.
     #[inline]
     pub fn new(framing: Framing) -> Self {
         let state = match framing {
@@ -57,19 +57,19 @@ impl Body {
         Self { state }
     }
 
-    /// True when all of it has been read.
+    /// Returns whether the whole body has been decoded.
     #[inline]
     pub fn is_done(&self) -> bool {
         self.state == State::Done
     }
 
-    /// True when the end of the connection is its proper end.
+    /// Returns whether the body is delimited by the connection close.
     #[inline]
     pub fn ends_at_close(&self) -> bool {
         self.state == State::UntilClose
     }
 
-    /// Data bytes still to come, where the framing says so.
+    /// Returns the number of payload bytes left, if the framing specifies it.
     #[inline]
     pub fn remaining(&self) -> Option<u64> {
         match self.state {
@@ -79,7 +79,7 @@ impl Body {
         }
     }
 
-    /// Data bytes of the present chunk still to come; none between two chunks.
+    /// Returns the number of bytes left in the current chunk, or `None` between chunks.
     #[inline]
     pub fn left_of_chunk(&self) -> Option<u64> {
         match self.state {
@@ -89,7 +89,8 @@ impl Body {
         }
     }
 
-    /// Looks at the bytes at hand. What it reports must be consumed before the next call.
+    /// Classifies the start of `input`. The caller must consume the reported bytes before the next
+    /// call.
     #[inline]
     pub fn step(&mut self, input: &[u8]) -> Result<Progress, BodyError> {
         match self.state {
@@ -121,7 +122,7 @@ impl Body {
         Ok(Progress::Skip(n))
     }
 
-    /// `hex[;extensions]CRLF`.
+    /// Parses a chunk size line: `hex[;extensions]CRLF`.
     fn size_line(&mut self, input: &[u8]) -> Result<Progress, BodyError> {
         let digits = input.iter().take_while(|byte| byte.is_ascii_hexdigit()).count();
         let significant = input[..digits].iter().skip_while(|digit| **digit == b'0');
@@ -159,7 +160,7 @@ impl Body {
         if input.len() > MAX_SIZE_LINE { Err(BodyError) } else { Ok(Progress::More) }
     }
 
-    /// All trailer lines and the blank line after them.
+    /// Finds the end of the trailer lines and the blank line after them.
     fn trailers(&mut self, input: &[u8]) -> Result<Progress, BodyError> {
         let mut at = 0;
         loop {

@@ -1,40 +1,41 @@
-//! How a head says where its body ends. The writer says it, by what the body is: rules may have changed the headers,
-//! the method and the status, but never where the next message begins.
+//! Framing headers of outgoing messages. They are derived from the actual body, so that rules that
+//! change headers, method or status can never move a message boundary.
 
 use super::head::is_http2;
 use crate::http::header::{HeaderId, Headers, list_elements};
 use crate::http::message::{Framing, Method, Request, Response, Version};
 
-/// The length of a body as its head gives it.
+/// Framing header to write in a message head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame {
-    /// Headers as they stand: no body follows in any case (answers to HEAD, and 304).
+    /// Keep the existing headers, since no body follows (responses to HEAD, and 304).
     Described,
-    /// Nothing.
+    /// No framing header.
     Silent,
-    /// `content-length`.
+    /// `content-length` with this value.
     Length(u64),
-    /// `transfer-encoding: chunked`.
+    /// The `transfer-encoding: chunked` header.
     Chunked,
 }
 
 impl Frame {
-    /// That of a request.
+    /// Selects the framing header for a request.
     #[inline]
     pub fn of_request(request: &Request) -> Self {
         match request.framing {
             Framing::Length(length) => Self::Length(length),
-            // Only a client of HTTP/2 leaves it open.
+            // Only HTTP/2 requests can be close-delimited.
             Framing::Chunked | Framing::UntilClose => Self::Chunked,
-            // Some servers want to hear that there is no body.
+            // Some servers require an explicit zero length.
             Framing::None if request.headers.first_of(HeaderId::ContentLength).is_some() => Self::Length(0),
             Framing::None => Self::Silent,
         }
     }
 
-    /// That of a response to a client that asked with `method`, and how the body then reaches the client.
+    /// Selects the framing header for a response to `method`, and the framing of the body sent to
+    /// the client.
     ///
-    /// Where rules have taken away the header that would say it, the body ends with the connection, as in HAProxy.
+    /// If rules removed the framing header, the body is close-delimited, as in HAProxy.
     #[inline]
     pub fn of_response(response: &Response, method: Method) -> (Self, Framing) {
         let has = |id| response.headers.first_of(id).is_some();
@@ -47,7 +48,7 @@ impl Frame {
                 (Self::Length(length), response.framing)
             }
             (_, Framing::Chunked) if has(HeaderId::TransferEncoding) => (Self::Chunked, response.framing),
-            // The end of a stream is no end of the client's connection.
+            // The end of an HTTP/2 stream should not close the client's connection, so use chunks.
             _ if response.version == Version::Http2 => (Self::Chunked, Framing::Chunked),
             _ => (Self::Silent, Framing::UntilClose),
         }
@@ -66,8 +67,8 @@ impl Frame {
     }
 }
 
-/// Writes all headers as lines, with the frame in the place of the first that speaks of it, or at the end. Where headers
-/// describe a body that does not follow, each does so once.
+/// Writes all headers, with `frame` in place of the first framing header or else at the end. If the
+/// framing headers describe an absent body, each is written once.
 #[inline]
 pub(super) fn write_lines(headers: &Headers, frame: Frame, out: &mut Vec<u8>) {
     let (mut said, mut described) = (frame == Frame::Described, HeaderId::Other);
@@ -99,7 +100,8 @@ fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Rules may have put HTTP/2 into `Upgrade`, which no message may ask for: see `HeadScan::see_upgrade`.
+/// Writes `Upgrade` without the HTTP/2 tokens that rules may have added; see
+/// `HeadScan::see_upgrade`.
 #[cold]
 fn write_upgrade(value: &[u8], out: &mut Vec<u8>) {
     let others: Vec<&[u8]> = list_elements(value).filter(|token| !is_http2(token)).collect();
@@ -108,7 +110,7 @@ fn write_upgrade(value: &[u8], out: &mut Vec<u8>) {
     }
 }
 
-/// A number in decimal.
+/// Formats `number` in decimal into `text`.
 pub(in crate::http) fn digits(mut number: u64, text: &mut [u8; 20]) -> &[u8] {
     let mut at = text.len();
     loop {
@@ -142,7 +144,8 @@ mod tests {
         String::from_utf8_lossy(&out).replace("\r\n", "|")
     }
 
-    /// Rules change headers, method and status, but never the frame that the next hop relies on.
+    /// Rules may change headers, method and status, but the framing that the next hop relies on
+    /// must stay correct.
     #[test]
     fn bodies_keep_their_frame() {
         let three = Framing::Length(3);
@@ -168,7 +171,7 @@ mod tests {
             ),
             (200, Framing::Chunked, &[], Method::Get, "", Framing::UntilClose),
             (200, Framing::UntilClose, &[("content-length", "3")], Method::Get, "", Framing::UntilClose),
-            // A 204 or 304 that became a 200.
+            // A 204 or 304 that rules changed to 200.
             (
                 200,
                 Framing::None,

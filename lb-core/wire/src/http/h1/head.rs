@@ -1,4 +1,5 @@
-//! What a head says about its connection and its body's length, and the contradictions that are refused.
+//! Derives connection options and body framing from a message head, and rejects contradictory
+//! headers.
 
 use super::lenient::Lenience;
 use super::parse::{bodiless, default_framing};
@@ -7,23 +8,24 @@ use crate::http::message::{Framing, Method, Request, Response, Version};
 use crate::http::scan;
 use wide::u8x16;
 
-/// What a head says about its connection.
+/// Connection options derived from a message head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Connection {
-    /// The connection ends after this message.
+    /// Whether the connection closes after this message.
     pub close: bool,
-    /// `Connection: upgrade` with an `Upgrade` header.
+    /// Whether the message has both `Connection: upgrade` and an `Upgrade` header.
     pub upgrade: bool,
-    /// `Expect: 100-continue`.
+    /// Whether the request has `Expect: 100-continue`.
     pub expect_continue: bool,
-    /// The length was said in two ways, or in one that its version does not know: the server's connection ends.
+    /// Whether the framing is ambiguous: specified twice, or chunked in HTTP/1.0. The server
+    /// connection must not be reused.
     pub doubtful: bool,
 }
 
-/// Why a head is refused.
+/// Rejection of a message head.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::http) struct Refusal {
-    /// The status.
+    /// Status code of the error response.
     pub(in crate::http) status: u16,
 }
 
@@ -31,12 +33,12 @@ impl Refusal {
     pub(super) const BAD: Self = Self { status: 400 };
 }
 
-/// Collects, header by header, what decides framing and connection.
+/// Accumulates, header by header, the state that determines framing and connection options.
 #[derive(Debug, Default)]
 pub(super) struct HeadScan {
-    /// A response is read.
+    /// Whether the head is a response.
     response: bool,
-    /// Lengths of names and values so far.
+    /// Total length of the header names and values so far.
     pub(super) weight: u64,
     length: Option<u64>,
     coding: Coding,
@@ -47,46 +49,47 @@ pub(super) struct HeadScan {
     expect_continue: bool,
     hosts: u32,
     websocket: bool,
-    /// The key of a request or the answer to it, without which there is no websocket (RFC 6455 4.1, 4.2.2).
+    /// Whether `Sec-WebSocket-Key` (request) or `Sec-WebSocket-Accept` (response) is present, as a
+    /// WebSocket handshake requires (RFC 6455 4.1, 4.2.2).
     websocket_proof: bool,
-    /// What may pass.
+    /// Policy for protocol violations.
     pub(super) lenience: Lenience,
 }
 
-/// An element of `Upgrade` that names HTTP/2.
+/// Returns whether an `Upgrade` token names HTTP/2.
 pub(super) fn is_http2(token: &[u8]) -> bool {
     token.eq_ignore_ascii_case(b"h2c") || token.eq_ignore_ascii_case(b"h2")
 }
 
-/// What `Transfer-Encoding` asks for.
+/// Summary of the `Transfer-Encoding` header.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Coding {
     #[default]
     None,
-    /// `chunked` alone.
+    /// Only `chunked`.
     Chunked,
-    /// Others, `chunked` last.
+    /// Other codings followed by `chunked`.
     OthersThenChunked,
-    /// Others only.
+    /// Other codings without `chunked`.
     Others,
 }
 
 impl HeadScan {
-    /// For a request.
+    /// Creates the state for a request head.
     pub(super) fn of_request(lenience: Lenience) -> Self {
         Self { lenience, ..Self::default() }
     }
 
-    /// For a response.
+    /// Creates the state for a response head.
     pub(super) fn of_response(lenience: Lenience) -> Self {
         Self { response: true, lenience, ..Self::default() }
     }
 
-    /// Looks at the header that was pushed last.
+    /// Validates and processes the most recently added header.
     #[inline]
     pub(super) fn see(&mut self, id: HeaderId, headers: &mut Headers) -> Result<(), Refusal> {
         match id {
-            // A key is 16 bytes in base64.
+            // A valid key is 16 bytes, which is 24 characters in base64.
             HeaderId::SecWebsocketKey => {
                 self.websocket_proof |= !self.response && headers.last_value().len() == 24;
                 Ok(())
@@ -118,7 +121,8 @@ impl HeadScan {
         }
     }
 
-    /// All lengths must agree; each repetition is dropped so that the next hop sees one.
+    /// Processes `Content-Length`. All values must agree, and duplicates are dropped so that the
+    /// next hop receives only one.
     fn see_length(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
         let value = headers.last_value();
         if self.length.is_none()
@@ -150,14 +154,15 @@ impl HeadScan {
         Ok(())
     }
 
-    /// `chunked` must be the last coding, and be there once; an empty name is none.
+    /// Processes `Transfer-Encoding`. `chunked` must appear once and last, and empty codings are
+    /// invalid.
     fn see_coding(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
         let before = self.coding;
         for coding in headers.last_value().split(|byte| *byte == b',') {
             let coding = coding.trim_ascii();
             let chunked = coding.eq_ignore_ascii_case(b"chunked");
             self.coding = match self.coding {
-                // Codings that a server repeats or leaves empty may pass, and go on as one.
+                // In lenient mode, a server's repeated or empty codings are accepted and collapsed.
                 known
                     if (coding.is_empty() || (chunked && known == Coding::Chunked))
                         && self.response
@@ -180,7 +185,7 @@ impl HeadScan {
         Ok(())
     }
 
-    /// Of `TE` only `trailers` goes on.
+    /// Processes `TE`, forwarding only `trailers`.
     fn see_te(&mut self, headers: &mut Headers) {
         let trailers =
             list_elements(headers.last_value()).any(|token| token.eq_ignore_ascii_case(b"trailers"));
@@ -191,8 +196,8 @@ impl HeadScan {
         }
     }
 
-    /// HTTP/2 is never switched to within a connection: what came behind it would pass all rules. Its names are
-    /// taken out, and an empty list is none.
+    /// Removes HTTP/2 tokens from `Upgrade`, and the header if it becomes empty. Requests sent
+    /// after such an upgrade would bypass all rules.
     fn see_upgrade(&mut self, headers: &mut Headers) {
         let (mut kept, mut dropped) = (0, 0);
         for token in list_elements(headers.last_value()) {
@@ -214,7 +219,7 @@ impl HeadScan {
         }
     }
 
-    /// Takes `close` and `keep-alive` out: they belong to this hop.
+    /// Records and removes the hop-by-hop `close` and `keep-alive` tokens of `Connection`.
     fn see_connection(&mut self, headers: &mut Headers) {
         let mut others = 0;
         let mut own = 0;
@@ -243,9 +248,9 @@ impl HeadScan {
         }
     }
 
-    /// Equal repetitions are dropped, different ones refused.
+    /// Validates `Host`. Identical duplicates are dropped and conflicting ones rejected.
     fn see_host(&mut self, headers: &mut Headers) -> Result<(), Refusal> {
-        // Names, addresses and ports as nearly all are need no closer look.
+        // Fast path: letters, digits, `:`, `-` and `.` need no further validation.
         let odd = |bytes: u8x16| {
             let letter = scan::is_within(bytes | u8x16::splat(0x20), b'a', b'z');
             !(letter | scan::is_within(bytes, b'0', b':') | scan::is_within(bytes, b'-', b'.'))
@@ -264,13 +269,14 @@ impl HeadScan {
         Ok(())
     }
 
-    /// Framing and connection of a whole request head.
+    /// Determines the framing and connection options of a complete request head.
     pub(super) fn finish_request(&mut self, request: &mut Request) -> Result<(Framing, Connection), Refusal> {
         let old = request.version == Version::Http10;
         let mut close = if old { !self.keep_alive || self.close } else { self.close };
         let mut doubtful = false;
         let framing = match self.coding {
-            // Bytes behind CONNECT belong to the tunnel. Where its head announces a body all the same, no other request may follow.
+            // Bytes after CONNECT belong to the tunnel. If the head announces a body anyway, no
+            // further request may follow.
             Coding::None | Coding::Chunked if request.method == Method::Connect => {
                 close |= self.coding == Coding::Chunked || self.length.is_some_and(|length| length > 0);
                 request.headers.remove_of(HeaderId::ContentLength);
@@ -282,7 +288,8 @@ impl HeadScan {
                 Some(length) => Framing::Length(length),
             },
             Coding::Chunked => {
-                // Neutralised as RFC 9112 6.1 asks: framed by the coding, no length, and the connections end.
+                // As RFC 9112 6.1 requires: use the transfer coding, drop the length and close the
+                // connection.
                 if self.length.is_some() {
                     request.headers.remove_of(HeaderId::ContentLength);
                 }
@@ -293,7 +300,7 @@ impl HeadScan {
             Coding::OthersThenChunked => return Err(Refusal { status: 422 }),
             Coding::Others => return Err(Refusal::BAD),
         };
-        // Servers of HTTP/1.0 take such a body for the next request.
+        // An HTTP/1.0 server would parse such a body as the next request.
         if old
             && framing != Framing::None
             && matches!(request.method, Method::Get | Method::Head | Method::Delete)
@@ -305,7 +312,8 @@ impl HeadScan {
         if upgrade && self.websocket && !self.websocket_proof && !self.lenience.pass(0) {
             return Err(Refusal::BAD);
         }
-        // `Upgrade` and `Connection: upgrade` ask for nothing without each other, and the next hop must not see more in them.
+        // `Upgrade` and `Connection: upgrade` are only valid together. Remove a lone one so that
+        // the next hop cannot act on it.
         if !upgrade && self.upgrade {
             request.headers.remove_of(HeaderId::Upgrade);
         }
@@ -316,7 +324,7 @@ impl HeadScan {
         Ok((framing, Connection { close, upgrade, expect_continue, doubtful }))
     }
 
-    /// Framing and connection of a whole response head.
+    /// Determines the framing and connection options of a complete response head.
     pub(super) fn finish_response(
         &mut self,
         response: &mut Response,
@@ -328,12 +336,12 @@ impl HeadScan {
         if matches!(self.coding, Coding::OthersThenChunked | Coding::Others) {
             return Err(Refusal { status: 502 });
         }
-        // Without both headers, and a websocket's proof, nothing is switched to.
+        // A protocol switch needs both upgrade headers and, for WebSocket, `Sec-WebSocket-Accept`.
         let switches = self.upgrade
             && self.upgrade_token
             && (self.websocket_proof || !self.websocket || self.lenience.pass(0));
         let both = self.coding == Coding::Chunked && self.length.is_some();
-        // A tunnel begins: no length holds (RFC 9110 9.3.6, 7.8).
+        // Framing headers do not apply to a tunnel (RFC 9110 9.3.6, 7.8).
         let tunnel = status == 101 || (method == Method::Connect && (200..300).contains(&status));
         if tunnel || status < 200 || status == 204 {
             forget(response, HeaderId::ContentLength, "content-length");
@@ -359,7 +367,7 @@ impl HeadScan {
     }
 }
 
-/// Takes a header out while the head is read, so that nothing counts it.
+/// Removes a header during parsing and subtracts it from the response's counted size.
 fn forget(response: &mut Response, id: HeaderId, name: &str) {
     if let Some(value) = response.headers.first_of(id) {
         response.weight = response.weight.saturating_sub((name.len() + value.len()) as u64);
@@ -367,7 +375,7 @@ fn forget(response: &mut Response, id: HeaderId, name: &str) {
     }
 }
 
-/// Takes `upgrade` out of `Connection`.
+/// Removes the `upgrade` token from `Connection`.
 #[cold]
 fn forget_upgrade(headers: &mut Headers) {
     let others = |value: &[u8]| {
@@ -379,7 +387,7 @@ fn forget_upgrade(headers: &mut Headers) {
     headers.edit_values(&HeaderKey::new(b"connection"), |value| Some(others(value)));
 }
 
-/// A number as nearly all are: of few digits, and the first no needless zero.
+/// Fast path that parses a number of up to 18 digits without leading zeros.
 #[inline]
 fn plain_number(text: &[u8]) -> Option<u64> {
     if text.is_empty() || text.len() > 18 || (text[0] == b'0' && text.len() > 1) {
@@ -396,7 +404,7 @@ fn plain_number(text: &[u8]) -> Option<u64> {
     Some(sum)
 }
 
-/// A plain decimal number.
+/// Parses an unsigned decimal number, checking for overflow.
 fn decimal(text: &[u8]) -> Option<u64> {
     if text.is_empty() {
         return None;

@@ -1,28 +1,29 @@
-//! What `option accept-unsafe-violations-in-http-request` and `-response` let pass, as in HAProxy 3.2.
+//! Protocol violations accepted with `option accept-unsafe-violations-in-http-request` and
+//! `-response`, as in HAProxy 3.2.
 //!
-//! None of it may move the end of a message. So lb refuses here what HAProxy drops: a header whose name has foreign bytes and
-//! still speaks of a body's length, and a carriage return on its own.
+//! No accepted violation may move a message boundary. lb therefore rejects two cases that HAProxy
+//! drops: a framing header whose name has invalid bytes, and a bare carriage return.
 
 use super::parse::{Line, TOKEN, line};
 use crate::http::message::{Request, Response, Version};
 
-/// Whether violations pass, and where the first one was.
+/// Whether protocol violations are accepted, and the offset of the first one.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lenience {
     allowed: bool,
     seen: Option<usize>,
-    /// Where the bytes begin that offsets count from.
+    /// Offset in the head that violation positions are relative to.
     pub(super) base: usize,
 }
 
 impl Lenience {
-    /// `allowed`: the option is set.
+    /// Creates the policy. `allowed` is `true` if violations are accepted.
     #[inline]
     pub fn new(allowed: bool) -> Self {
         Self { allowed, ..Self::default() }
     }
 
-    /// The offset of the first violation that has passed.
+    /// Returns the offset of the first accepted violation.
     #[inline]
     pub fn seen(&self) -> Option<usize> {
         self.seen
@@ -32,7 +33,7 @@ impl Lenience {
         self.allowed
     }
 
-    /// Lets a violation pass, if any may.
+    /// Returns whether violations are accepted, and if so records one at offset `at`.
     #[cold]
     pub(super) fn pass(&mut self, at: usize) -> bool {
         if self.allowed {
@@ -42,9 +43,10 @@ impl Lenience {
     }
 }
 
-/// The protocol of a start line, and whether its text has to be kept: what is not known is spoken to as HTTP/1.0.
+/// Parses the protocol of a start line. Returns the version and whether the text must be preserved.
+/// Unknown protocols are treated as HTTP/1.0.
 fn protocol(text: &[u8]) -> Option<(Version, bool)> {
-    // HTTP/0.9 frames no messages as HTTP/1 does: where they end would be a guess.
+    // Reject HTTP/0.9, which lacks HTTP/1 framing, so that message boundaries are never guessed.
     let is_old = text.starts_with(b"HTTP/0");
     if is_old
         || !text
@@ -64,13 +66,13 @@ fn is_blank(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t')
 }
 
-/// Splits a text where `ends` first holds.
+/// Splits `text` before the first byte that matches `ends`.
 fn cut(text: &[u8], ends: impl Fn(u8) -> bool) -> (&[u8], &[u8]) {
     text.split_at(text.iter().position(|byte| ends(*byte)).unwrap_or(text.len()))
 }
 
-/// Reads a request line with a fragment, bytes above 127, or another protocol. True: it has none, and is all of the request
-/// (HTTP/0.9).
+/// Parses a request line that has a fragment, non-ASCII bytes or another protocol. Returns
+/// `Some(true)` if the protocol is missing, so that the line is the whole request (HTTP/0.9).
 pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
     let (method, rest) = cut(text, |byte| TOKEN[usize::from(byte)] == 0);
     let (gap, rest) = cut(rest, |byte| !is_blank(byte));
@@ -94,14 +96,15 @@ pub(super) fn request_line(text: &[u8], request: &mut Request) -> Option<bool> {
     Some(is_whole)
 }
 
-/// Reads a status line of another protocol, or with a status of more or fewer digits than three. Gives its number of digits.
+/// Parses a status line with another protocol or a status that is not three digits long. Returns
+/// the number of digits.
 pub(super) fn status_line(text: &[u8], response: &mut Response) -> Option<usize> {
     let (name, rest) = cut(text, is_blank);
     let (gap, rest) = cut(rest, |byte| !is_blank(byte));
     let (digits, reason) = cut(rest, |byte| !byte.is_ascii_digit());
     let status: u16 = std::str::from_utf8(digits).ok()?.parse().ok()?;
     let apart = reason.first().is_none_or(|byte| is_blank(*byte));
-    // HAProxy keeps the last two for itself.
+    // HAProxy reserves 65534 and 65535 for internal use.
     if name.is_empty() || gap.is_empty() || !apart || !(100..65534).contains(&status) {
         return None;
     }
@@ -115,17 +118,17 @@ pub(super) fn status_line(text: &[u8], response: &mut Response) -> Option<usize>
     Some(digits.len())
 }
 
-/// What becomes of a header line whose name has foreign bytes.
+/// Handling of a header line whose name has invalid bytes.
 pub(super) enum Foreign {
-    /// The header is dropped; its name has that length.
+    /// The header is dropped. Holds the length of its name.
     Dropped(usize),
     /// More bytes are needed.
     Partial,
-    /// The head is refused, for the byte at that offset.
+    /// The head is rejected. Holds the offset of the offending byte.
     Refused(usize),
 }
 
-/// Looks at the start of such a line.
+/// Decides how to handle a header line whose name has invalid bytes.
 pub(super) fn header(text: &[u8]) -> Foreign {
     let content = match line(text) {
         Line::Whole(content, _) => text.get(..content).unwrap_or_default(),
@@ -140,7 +143,7 @@ pub(super) fn header(text: &[u8]) -> Foreign {
     }
 }
 
-/// True for a name that somebody else may take for one that says where a body ends.
+/// Returns whether another parser might interpret `name` as a framing header.
 fn speaks_of_length(name: &[u8]) -> bool {
     let known: Vec<u8> =
         name.iter().map(|byte| TOKEN[usize::from(*byte)]).filter(|byte| *byte != 0).collect();
@@ -177,7 +180,8 @@ mod tests {
         out
     }
 
-    /// A head as haproxy wrote it, without what it says of the connection and its status's own digits.
+    /// Normalises a head recorded from HAProxy by removing `connection` headers and leading zeros
+    /// of the status.
     fn head(text: &str) -> Vec<u8> {
         let text = unescape(text);
         let end = memchr::memmem::find(&text, b"\r\n\r\n").map_or(text.len(), |at| at + 4);
@@ -233,7 +237,8 @@ mod tests {
         assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
     }
 
-    /// HAProxy drops these headers, and reads another end of the message than somebody who does not.
+    /// HAProxy drops these headers, so it finds a different message boundary than a parser that
+    /// honours them.
     #[test]
     fn nothing_that_may_move_the_end_passes() {
         for header in [
@@ -274,7 +279,7 @@ mod tests {
             request.headers.iter().find(|one| one.0 == b"sec-websocket-key").unwrap().1.len()
         };
         assert_eq!(key(&asked), 24);
-        // The example of RFC 6455, 1.3.
+        // Example from RFC 6455 1.3.
         let (_, asked, _) = request(b"GET / HTTP/1.1\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n");
         let (_, mut answer) =
             response(b"HTTP/1.1 101 OK\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n");
@@ -284,7 +289,7 @@ mod tests {
     }
 
     proptest! {
-        /// What passes reads the same again, and by the letter as far as its framing goes.
+        /// An accepted request must parse again after serialisation, with the same framing.
         #[test]
         fn any_bytes(bytes in "(GET|POST) [/#a:é]{1,5} ?(HTTP/1.1|FOO)?\r\n([a-zA-Z \0(:-]{1,9}: ?[a-z\0]{0,5}\r\n){0,4}\r\n") {
             let (parsed, request, _) = request(bytes.as_bytes());

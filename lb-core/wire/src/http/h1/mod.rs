@@ -1,7 +1,8 @@
-//! The HTTP/1 codec (RFC 9112): pure functions between bytes and typed messages.
+//! The HTTP/1 codec (RFC 9112): pure functions that convert between bytes and typed messages.
 //!
-//! A message is parsed into its parts and always written anew, so that what the next hop sees is never ambiguous.
-//! What is refused and what is neutralised is what HAProxy does with the same bytes; `tests/wire` holds the record.
+//! Every message is parsed and re-serialised, so that the next hop never receives an ambiguous one.
+//! Input is rejected or sanitised in the same cases as in HAProxy; `tests/wire` holds the recorded
+//! behaviour.
 
 mod body;
 mod frame;

@@ -1,4 +1,4 @@
-//! Heads of requests and responses, from bytes.
+//! Parser for HTTP/1 request and response heads.
 
 use super::head::{Connection, HeadScan, Refusal};
 use super::lenient::{self, Foreign, Lenience};
@@ -7,18 +7,19 @@ use crate::http::message::{Framing, Method, Request, Response, Version};
 use crate::http::scan;
 use memchr::{memchr2, memchr3};
 
-/// What became of the bytes of a head.
+/// Result of parsing a message head.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Parsed {
-    /// A whole head of that many bytes, blank line included.
+    /// A complete head of this many bytes, including the blank line.
     Complete(usize),
     /// More bytes are needed.
     Partial,
-    /// Not a message that HAProxy would let through: the status to refuse it with, and the offending offset.
+    /// A message that HAProxy would reject. Holds the error status and the offset of the offending
+    /// byte.
     Invalid(u16, usize),
 }
 
-/// Lower-cased token characters (RFC 9110 5.6.2); 0 for all others.
+/// Maps each token character (RFC 9110 5.6.2) to its lower case, and all other bytes to 0.
 pub(in crate::http) const TOKEN: [u8; 256] = {
     let mut table = [0_u8; 256];
     let mut byte = 0_usize;
@@ -50,16 +51,16 @@ pub(in crate::http) const TOKEN: [u8; 256] = {
     table
 };
 
-/// Where a line ends: its content's length, and how many bytes it takes with its end.
+/// Result of searching for the end of a line.
 pub(super) enum Line {
-    /// `(content, whole)`.
+    /// A complete line, with its length without and with the line ending.
     Whole(usize, usize),
     Partial,
-    /// A carriage return that no line feed follows, at that offset.
+    /// A carriage return without a following line feed, at this offset.
     BareCr(usize),
 }
 
-/// The line at the start of `text`; LF alone ends it as CRLF does.
+/// Finds the end of the first line of `text`. Accepts a bare LF as well as CRLF.
 #[inline]
 pub(super) fn line(text: &[u8]) -> Line {
     let end = match scan::first(text, text.len(), scan::is_control) {
@@ -69,7 +70,7 @@ pub(super) fn line(text: &[u8]) -> Line {
     end.map_or(Line::Partial, |at| line_to(text, at))
 }
 
-/// The line whose first carriage return or line feed is at `at`.
+/// Classifies the line whose first CR or LF is at offset `at`.
 #[inline]
 fn line_to(text: &[u8], at: usize) -> Line {
     if text[at] == b'\n' {
@@ -82,7 +83,7 @@ fn line_to(text: &[u8], at: usize) -> Line {
     }
 }
 
-/// Bytes of blank lines that may stand before a request line.
+/// Returns the length of the blank lines that precede the start line.
 fn blank_prefix(input: &[u8]) -> usize {
     let mut at = 0;
     loop {
@@ -94,7 +95,8 @@ fn blank_prefix(input: &[u8]) -> usize {
     }
 }
 
-/// Parses a request head. `request` must be clear; it is whole only after [`Parsed::Complete`].
+/// Parses a request head into `request`, which must be empty. It is only valid after
+/// [`Parsed::Complete`].
 pub fn parse_request(
     input: &[u8],
     max_headers: usize,
@@ -104,7 +106,7 @@ pub fn parse_request(
     parse_request_with(input, max_headers, request, connection, &mut Lenience::default())
 }
 
-/// The same where violations may pass.
+/// Parses a request head, accepting protocol violations if `lenience` allows them.
 #[inline]
 pub fn parse_request_with(
     input: &[u8],
@@ -152,11 +154,11 @@ pub fn parse_request_with(
     }
 }
 
-/// A request line in parts, as offsets into it.
+/// Offsets of the parts of a request line.
 struct RequestLine {
     method: usize,
     target: (usize, usize),
-    /// Where the version's text starts.
+    /// Offset of the version.
     version_at: usize,
     version: Version,
 }
@@ -165,13 +167,13 @@ fn is_blank(byte: &u8) -> bool {
     matches!(byte, b' ' | b'\t')
 }
 
-/// The parts of the line that is the start of `input`.
+/// Splits the request line in the first `length` bytes of `input`.
 fn split_request_line(input: &[u8], length: usize) -> Option<RequestLine> {
     let text = &input[..length];
     plain_request_line(input, text).or_else(|| any_request_line(text))
 }
 
-/// A line as nearly all are: a method that is known, single blanks, and HTTP/1.1.
+/// Fast path for the typical request line: a common method, single spaces and HTTP/1.1.
 #[inline]
 fn plain_request_line(input: &[u8], text: &[u8]) -> Option<RequestLine> {
     let rest = text.strip_suffix(b" HTTP/1.1")?;
@@ -191,7 +193,7 @@ fn any_request_line(text: &[u8]) -> Option<RequestLine> {
     let method = text.iter().position(|byte| TOKEN[usize::from(*byte)] == 0).filter(|length| *length > 0)?;
     let gap = text[method..].iter().position(|byte| !is_blank(byte)).filter(|gap| *gap > 0)?;
     let from = method + gap;
-    // A fragment has no place in a request (RFC 9112 3.2).
+    // A request target must not contain a fragment (RFC 9112 3.2).
     let length = text[from..].iter().position(|byte| !(0x21..0x7f).contains(byte) || *byte == b'#')?;
     let gap = text[from + length..].iter().position(|byte| !is_blank(byte)).filter(|gap| *gap > 0)?;
     let version_at = from + length + gap;
@@ -199,7 +201,7 @@ fn any_request_line(text: &[u8]) -> Option<RequestLine> {
     (length > 0).then_some(RequestLine { method, target: (from, length), version_at, version })
 }
 
-/// `HTTP/d.d`; all above 1.1 are spoken to as 1.1, and 0.9 is not spoken.
+/// Parses `HTTP/d.d`. Versions above 1.1 are treated as 1.1, and 0.9 is rejected.
 fn http_version(text: &[u8]) -> Option<Version> {
     match text {
         b"HTTP/1.1" => Some(Version::Http11),
@@ -211,7 +213,7 @@ fn http_version(text: &[u8]) -> Option<Version> {
     }
 }
 
-/// Stores the line with single spaces between its parts, as logs show it.
+/// Stores the request line with single spaces between its parts, as logs show it.
 fn store_request_line(text: &[u8], parts: &RequestLine, request: &mut Request) {
     let (from, length) = parts.target;
     let tidy = from == parts.method + 1
@@ -228,7 +230,7 @@ fn store_request_line(text: &[u8], parts: &RequestLine, request: &mut Request) {
     request.set_start(Span::new(0, parts.method), target, line, parts.version);
 }
 
-/// An unfinished request line is refused as soon as it can't become one.
+/// Checks an incomplete request line, rejecting it as soon as it cannot become valid.
 fn partial_request_line(text: &[u8], skipped: usize) -> Parsed {
     let method = text.iter().position(|byte| TOKEN[usize::from(*byte)] == 0).unwrap_or(text.len());
     match text.get(method) {
@@ -247,7 +249,7 @@ fn first_bad_byte(text: &[u8]) -> usize {
     text.iter().position(|byte| !(0x20..0x7f).contains(byte)).unwrap_or(text.len())
 }
 
-/// Parses header lines up to and with the blank line.
+/// Parses header lines up to and including the blank line.
 fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: &mut HeadScan) -> Parsed {
     let (mut at, mut dropped) = (0, 0);
     loop {
@@ -301,10 +303,11 @@ fn parse_headers(input: &[u8], max_headers: usize, headers: &mut Headers, scan: 
     }
 }
 
-/// Takes lines as nearly all are while there are no more than `most` headers; gives how many bytes they have.
+/// Fast path that parses regular header lines, up to `most` headers in total. Returns the number of
+/// bytes consumed.
 ///
 /// # Errors
-/// The status of a refusal, and the offset of what is refused.
+/// Returns the error status and the offset of the rejected value.
 #[inline]
 fn take_plain(
     input: &[u8],
@@ -320,7 +323,8 @@ fn take_plain(
             (status, start + value_offset(&input[start..]))
         })?;
         if headers.stored() != stored {
-            // Another text stands where the next lines were copied to.
+            // Processing the header overwrote the arena space that held the copy of the next lines,
+            // so restart.
             at += lines.taken();
             lines = Lines::of(&input[at..]);
         }
@@ -328,21 +332,23 @@ fn take_plain(
     Ok(at + lines.taken())
 }
 
-/// Bytes of a line beside its name and its value.
+/// Length of `": "` plus CRLF in a header line.
 const LINE_SIGNS: usize = 4;
 
-/// Where the value of a header line begins.
+/// Returns the offset after the colon of a header line.
 #[cold]
 fn value_offset(line: &[u8]) -> usize {
     memchr::memchr(b':', line).map_or(0, |colon| colon + 1)
 }
 
-/// Looks at the header that was pushed last, whose name and value have `length` bytes. An error is the status of its refusal.
+/// Processes and counts the most recently added header, whose name and value total `length` bytes.
+/// The error is a status code.
 #[inline]
 fn see(id: HeaderId, length: usize, headers: &mut Headers, scan: &mut HeadScan) -> Result<(), u16> {
     let before = headers.len();
     scan.see(id, headers).map_err(|refusal| refusal.status)?;
-    // HAProxy doesn't count what it takes out while it reads; what it takes out later it has counted.
+    // HAProxy does not count the data that it removes during parsing, but does count data removed
+    // later.
     scan.weight += match id {
         HeaderId::Connection | HeaderId::ContentLength if headers.len() < before => 0,
         HeaderId::Connection | HeaderId::ContentLength => {
@@ -353,8 +359,8 @@ fn see(id: HeaderId, length: usize, headers: &mut Headers, scan: &mut HeadScan) 
     Ok(())
 }
 
-/// Passes over a header with foreign bytes in its name: where the next one begins. None: more bytes are needed. Err: the offset
-/// of what is refused.
+/// Skips a header with invalid bytes in its name. Returns the offset of the next header, `None` if
+/// more bytes are needed, or the offset of the offending byte as an error.
 #[cold]
 fn skip_foreign(text: &[u8], lenience: &mut Lenience, bad: usize) -> Result<Option<usize>, usize> {
     match lenient::header(text) {
@@ -368,17 +374,18 @@ fn skip_foreign(text: &[u8], lenience: &mut Lenience, bad: usize) -> Result<Opti
     }
 }
 
-/// A value with its continuation lines.
+/// Extent of a header value, including continuation lines.
 struct Value {
-    /// The length without the last line end.
+    /// Length without the final line ending.
     length: usize,
-    /// The offset of the next header.
+    /// Offset of the next header.
     next: usize,
-    /// The value has line ends within.
+    /// Whether the value spans several lines (obs-fold).
     folded: bool,
 }
 
-/// Where a value ends. None: more bytes are needed. Err: the offset of a byte that may not be there.
+/// Finds the end of a header value. Returns `None` if more bytes are needed, or the offset of a
+/// forbidden byte as an error.
 #[inline]
 fn value_lines(text: &[u8], lenience: &mut Lenience) -> Result<Option<Value>, usize> {
     let mut from = 0;
@@ -407,7 +414,8 @@ fn value_lines(text: &[u8], lenience: &mut Lenience) -> Result<Option<Value>, us
     }
 }
 
-/// Stores a value without surrounding blanks; a line end within it (obs-fold) becomes spaces.
+/// Stores a value without surrounding whitespace, replacing line endings within it (obs-fold) with
+/// spaces.
 #[inline]
 fn store_value(headers: &mut Headers, raw: &[u8], folded: bool) -> Span {
     let is_blank = |byte: &u8| matches!(byte, b' ' | b'\t' | b'\r' | b'\n');
@@ -422,7 +430,7 @@ fn store_value(headers: &mut Headers, raw: &[u8], folded: bool) -> Span {
     headers.store(&unfolded)
 }
 
-/// Parses a response head to a request of `method`. `response` must be clear.
+/// Parses the head of the response to a `method` request into `response`, which must be empty.
 pub fn parse_response(
     input: &[u8],
     max_headers: usize,
@@ -433,7 +441,7 @@ pub fn parse_response(
     parse_response_with(input, max_headers, method, response, connection, &mut Lenience::default())
 }
 
-/// The same where violations may pass.
+/// Parses a response head, accepting protocol violations if `lenience` allows them.
 #[inline]
 pub fn parse_response_with(
     input: &[u8],
@@ -496,13 +504,13 @@ fn response_head(
     }
 }
 
-/// Stores a status line and gives the number of its digits.
+/// Parses and stores a status line. Returns the number of digits in the status code.
 ///
 /// # Errors
-/// The offset of what is wrong.
+/// Returns the offset of the invalid part.
 #[inline]
 fn store_status_line(text: &[u8], response: &mut Response) -> Result<usize, usize> {
-    // As nearly all are.
+    // Fast path for the typical status line.
     if let [b'H', b'T', b'T', b'P', b'/', b'1', b'.', b'1', b' ', digits @ ..] = text
         && let [first @ b'1'..=b'9', second @ b'0'..=b'9', third @ b'0'..=b'9', b' ', reason @ ..] = digits
         && !reason.first().is_some_and(u8::is_ascii_whitespace)
@@ -530,18 +538,19 @@ fn store_status_line(text: &[u8], response: &mut Response) -> Result<usize, usiz
     Ok(digits)
 }
 
-/// What HAProxy counts for a response without headers and body: logs show that number, not the bytes on the wire.
+/// Returns the size that HAProxy counts for a response without headers or body, given the lengths
+/// of its status and reason. Logs show this instead of the wire size.
 #[inline]
 pub fn message_weight(status: usize, reason: usize) -> u64 {
     (20 + 8 + status + reason + 1) as u64
 }
 
-/// True for a status whose response never has a body (RFC 9110 6.4.1).
+/// Returns whether a response with `status` to `method` never has a body (RFC 9110 6.4.1).
 pub(super) fn bodiless(status: u16, method: Method) -> bool {
     status < 200 || matches!(status, 204 | 304) || method == Method::Head
 }
 
-/// How a response without length or coding is framed.
+/// Returns the framing of a response without `Content-Length` or `Transfer-Encoding`.
 pub(super) fn default_framing(status: u16, method: Method) -> Framing {
     if bodiless(status, method) || (method == Method::Connect && (200..300).contains(&status)) {
         Framing::None

@@ -1,4 +1,4 @@
-//! Forms of the request target (RFC 9112 3.2), and how target and `Host` must agree.
+//! Validation of the request target's forms (RFC 9112 3.2) and of its consistency with `Host`.
 
 use super::head::Refusal;
 use super::lenient::Lenience;
@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 
 static HOST: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"host"));
 
-/// Checks a request's target and brings it and `Host` to their normal forms: no default port in them.
+/// Validates the request target, and normalises it and `Host` by removing default ports.
 pub(in crate::http) fn settle(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusal> {
     let target = request.target();
     match target.first() {
@@ -26,7 +26,7 @@ pub(in crate::http) fn settle(request: &mut Request, lenience: &mut Lenience) ->
     }
 }
 
-/// `CONNECT host:port`: the port is needed, and a default one does not stand in `Host`.
+/// Validates `CONNECT host:port`. The port is required, and a default port is removed from `Host`.
 fn connect(request: &mut Request) -> Result<(), Refusal> {
     let (host, port) = split_port(request.target());
     if host.is_empty() || port.is_empty() || !port.iter().all(u8::is_ascii_digit) || !is_authority(host) {
@@ -46,7 +46,7 @@ fn connect(request: &mut Request) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// `scheme://authority/path`.
+/// Validates and normalises an absolute-form target: `scheme://authority/path`.
 fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusal> {
     let target = request.target();
     let mark = memchr::memmem::find(target, b"://").ok_or(Refusal::BAD)?;
@@ -70,7 +70,7 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
     };
     let plain = without_port(authority, default).to_vec();
     let has_spare_port = plain.len() != authority.len();
-    // A server's root is `/`; only OPTIONS asks about the server as a whole without a path (RFC 9112 3.2.4).
+    // An empty path becomes `/`, except in a server-wide OPTIONS request (RFC 9112 3.2.4).
     let lacks_path = end == rest.len() && request.method != Method::Options;
     let mut tidy_host = None;
     if let Some(host) = request.headers.first_of(HeaderId::Host) {
@@ -78,7 +78,7 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
         if after_user(&plain).eq_ignore_ascii_case(tidy) {
             tidy_host = Some(tidy.to_vec()).filter(|tidy| has_spare_port && tidy.len() != host.len());
         } else if lenience.pass(0) {
-            // HAProxy has the target decide where it writes it anew.
+            // When HAProxy rewrites the target, its authority overrides `Host`.
             tidy_host = Some(after_user(&plain).to_vec()).filter(|_| has_spare_port || lacks_path);
         } else {
             return Err(Refusal::BAD);
@@ -96,8 +96,8 @@ fn absolute(request: &mut Request, lenience: &mut Lenience) -> Result<(), Refusa
     Ok(())
 }
 
-/// Bytes that no host or port has, as HAProxy sees it: more are let through than names have, none that could be read
-/// as the end of an authority or as another one.
+/// Bytes that HAProxy forbids in a host or port. This allows more than valid names need, but
+/// nothing that could end an authority or start another.
 const FOREIGN: [bool; 256] = {
     let mut table = [false; 256];
     let mut byte = 0;
@@ -109,7 +109,7 @@ const FOREIGN: [bool; 256] = {
     table
 };
 
-/// True for `host[:port]`, where the host may be an address in brackets, or empty.
+/// Returns whether `text` is `host[:port]`, where the host may be a bracketed address or empty.
 pub(super) fn is_authority(text: &[u8]) -> bool {
     let foreign = |byte: &u8| FOREIGN[usize::from(*byte)];
     if !text.iter().any(foreign) {
@@ -125,13 +125,13 @@ pub(super) fn is_authority(text: &[u8]) -> bool {
     }
 }
 
-/// An authority without the user in front of it.
+/// Strips the userinfo from an authority.
 fn after_user(authority: &[u8]) -> &[u8] {
     let from = memchr::memrchr(b'@', authority).map_or(0, |at| at + 1);
     authority.get(from..).unwrap_or_default()
 }
 
-/// Host and port of an authority; the port is empty where there is none.
+/// Splits an authority into host and port. The port is empty if absent.
 fn split_port(authority: &[u8]) -> (&[u8], &[u8]) {
     match memchr::memrchr(b':', authority) {
         Some(at) if !authority[at..].contains(&b']') => (&authority[..at], &authority[at + 1..]),
@@ -139,7 +139,7 @@ fn split_port(authority: &[u8]) -> (&[u8], &[u8]) {
     }
 }
 
-/// An authority without a port that is empty or the default one.
+/// Strips an empty or default port from an authority.
 fn without_port<'a>(authority: &'a [u8], default: &[u8]) -> &'a [u8] {
     let (host, port) = split_port(authority);
     if port.is_empty() || port == default { host } else { authority }

@@ -1,4 +1,4 @@
-//! Laws of the codec. What HAProxy does with given bytes is in `tests/wire`.
+//! Invariants of the HTTP/1 codec. Comparisons with HAProxy are in `tests/wire`.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -89,7 +89,7 @@ fn responses_end_where_they_say() {
 }
 
 proptest! {
-    /// No bytes make the parsers panic, and a whole head does not depend on how it arrived.
+    /// The parsers never panic on arbitrary input.
     #[test]
     fn any_bytes(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = parse(&bytes);
@@ -105,7 +105,7 @@ proptest! {
         }
     }
 
-    /// Bytes that look like requests, with what attackers like to put in them.
+    /// Request-like input built from fragments used in request smuggling.
     #[test]
     fn near_requests(
         pieces in proptest::collection::vec(prop_oneof![
@@ -118,7 +118,7 @@ proptest! {
         let (parsed, request, connection) = parse(&bytes);
         if let Parsed::Complete(n) = parsed {
             prop_assert!(n <= bytes.len());
-            // What is sent on parses to the same message: nothing is left to interpret.
+            // The forwarded request parses to the same message, so it is unambiguous.
             let sent = written(&request);
             let (again, second, same) = parse(&sent);
             prop_assert_eq!(again, Parsed::Complete(sent.len()));
@@ -129,7 +129,7 @@ proptest! {
         }
     }
 
-    /// A prefix of a head that is let through is never refused.
+    /// A prefix of a valid head is never rejected.
     #[test]
     fn prefixes_are_partial(cut in 0_usize..70) {
         let whole = b"POST /path?q HTTP/1.1\r\nHost: example\r\nX-Y: z\r\nContent-Length: 3\r\n\r\n";

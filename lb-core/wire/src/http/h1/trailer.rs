@@ -5,18 +5,19 @@ use super::head::is_http2;
 use super::target::is_authority;
 use crate::http::header::list_elements;
 
-/// Writes a block of trailer lines, without its blank line, as it is sent on: names in lower case, values trimmed, line
-/// ends within a value as spaces. Names that mean something in a head mean nothing here (RFC 9110 6.5.1), and pass.
-/// Gives the length of all names and values.
+/// Normalises trailer lines for forwarding, without the final blank line: lower-case names, trimmed
+/// values, and spaces instead of folded line endings. Names that are significant in a head have no
+/// effect in trailers (RFC 9110 6.5.1) and are allowed. Returns the total length of the names and
+/// values.
 ///
 /// # Errors
-/// A line that is no header.
+/// Fails if a line is not a valid header field.
 pub fn write_trailers(block: &[u8], out: &mut Vec<u8>) -> Result<u64, BodyError> {
     let mut weight = 0;
     let mut rest = block;
     while !rest.is_empty() {
         let mut end = 0;
-        // A line goes on where the next one starts with a blank.
+        // A line that starts with whitespace continues the previous one.
         loop {
             end += memchr::memchr(b'\n', &rest[end..]).map_or(rest.len() - end, |at| at + 1);
             if !matches!(rest.get(end), Some(b' ' | b'\t')) {
@@ -37,7 +38,7 @@ fn write_line(line: &[u8], out: &mut Vec<u8>) -> Result<u64, BodyError> {
         return Err(BodyError);
     }
     let value = line[colon + 1..].trim_ascii();
-    // Names that mean something in a head may pass if their values could stand there.
+    // Framing and `Host` fields are only allowed with values that would be valid in a head.
     let fits = match &name[..] {
         b"content-length" => !value.is_empty() && value.iter().all(u8::is_ascii_digit),
         b"transfer-encoding" => value.eq_ignore_ascii_case(b"chunked"),

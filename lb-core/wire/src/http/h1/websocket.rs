@@ -1,4 +1,4 @@
-//! Keys of websockets, by which client and server show that they mean the same (RFC 6455 section 4).
+//! Key and accept headers of the WebSocket opening handshake (RFC 6455 section 4).
 
 use crate::http::header::{HeaderId, HeaderKey, list_elements};
 use crate::http::message::{Method, Request, Response};
@@ -6,7 +6,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use sha1::{Digest as _, Sha1};
 
-/// Adds the key that a request for a websocket lacks: servers would refuse it.
+/// Adds a random `Sec-WebSocket-Key` to a WebSocket upgrade that lacks one, since servers require
+/// it.
 pub fn add_key(request: &mut Request) {
     let key = HeaderKey::new(b"sec-websocket-key");
     let asks = request.headers.values_of(HeaderId::Upgrade).flat_map(list_elements);
@@ -16,7 +17,7 @@ pub fn add_key(request: &mut Request) {
     }
 }
 
-/// Adds the answer to the key that a server's switch to a websocket lacks.
+/// Adds `Sec-WebSocket-Accept` to a 101 response that lacks it.
 pub fn add_accept(request: &Request, response: &mut Response) {
     let accept = HeaderKey::new(b"sec-websocket-accept");
     if response.status != 101 || response.headers.contains(&accept) || request.method == Method::Connect {
@@ -27,7 +28,7 @@ pub fn add_accept(request: &Request, response: &mut Response) {
     }
 }
 
-/// The server has answered the request's key, if there is one.
+/// Returns whether `Sec-WebSocket-Accept` matches the request's key, or the request has no key.
 pub fn is_accepted(request: &Request, response: &Response) -> bool {
     let accept = HeaderKey::new(b"sec-websocket-accept");
     let said = response.headers.values(&accept).next();
@@ -45,7 +46,7 @@ fn answer(request: &Request) -> Option<String> {
 mod tests {
     use super::*;
 
-    /// RFC 6455, section 1.3.
+    /// Uses the example from RFC 6455, section 1.3.
     #[test]
     fn answers_fit_their_keys() {
         let (mut request, mut response) = (Request::default(), Response::default());

@@ -1,18 +1,18 @@
-//! Messages to bytes.
+//! Serialisation of HTTP/1 message heads.
 
 use super::frame::{Frame, write_lines};
 use crate::http::header::Headers;
 use crate::http::message::{Request, Response};
 use crate::http::reason::reason;
 
-/// What the writer adds about the connection.
+/// `Connection` header that the serialiser adds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConnectionHeader {
-    /// Nothing: the version's default holds.
+    /// No header, so the version's default applies.
     None,
-    /// `connection: close`.
+    /// Adds `connection: close`.
     Close,
-    /// `connection: keep-alive`.
+    /// Adds `connection: keep-alive`.
     KeepAlive,
 }
 
@@ -26,7 +26,8 @@ impl ConnectionHeader {
     }
 }
 
-/// Writes a request head, blank line included; its framing says what stands there of its body.
+/// Writes a request head, including the blank line. The framing header is derived from the
+/// request's body.
 #[inline]
 pub fn write_request(request: &Request, connection: ConnectionHeader, out: &mut Vec<u8>) {
     out.reserve(room(&request.headers));
@@ -41,12 +42,12 @@ pub fn write_request(request: &Request, connection: ConnectionHeader, out: &mut 
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes a response head with its headers as they are, blank line included.
+/// Writes a response head with its headers unchanged, including the blank line.
 pub fn write_response(response: &Response, connection: ConnectionHeader, out: &mut Vec<u8>) {
     write_framed(response, Frame::Described, connection, out);
 }
 
-/// Writes a response head, blank line included, that says of its body what `frame` has.
+/// Writes a response head with `frame` as its framing header, including the blank line.
 #[inline]
 pub fn write_framed(response: &Response, frame: Frame, connection: ConnectionHeader, out: &mut Vec<u8>) {
     out.reserve(room(&response.headers));
@@ -70,13 +71,13 @@ pub fn write_framed(response: &Response, frame: Frame, connection: ConnectionHea
     out.extend_from_slice(b"\r\n");
 }
 
-/// About as many bytes as a head takes, so that its buffer grows once.
+/// Estimates the size of a head so that the output buffer grows only once.
 #[inline]
 fn room(headers: &Headers) -> usize {
     headers.stored() + 160
 }
 
-/// The last decimal digit of `n`.
+/// Returns the last decimal digit of `n` in ASCII.
 fn digit(n: u16) -> u8 {
     b'0' + (n % 10) as u8
 }

@@ -1,23 +1,24 @@
-//! The bytes of a header block. Memory behind them stays, so that the next head is copied into it without more ado.
+//! Byte storage of a header block. Spare capacity stays initialised, so that the next head can be
+//! copied into it directly.
 
 use std::ops::Range;
 
-/// Bytes that only grow until all are forgotten.
+/// Append-only byte storage that is cleared as a whole.
 #[derive(Debug, Default)]
 pub(super) struct Arena {
-    /// What is behind `end` means nothing.
+    /// Initialised storage. Bytes after `end` are unspecified.
     bytes: Vec<u8>,
     end: usize,
 }
 
 impl Arena {
-    /// How many bytes there are.
+    /// Returns the number of stored bytes.
     #[inline]
     pub(super) fn len(&self) -> usize {
         self.end
     }
 
-    /// Forgets all but so many bytes, keeping the memory.
+    /// Shortens the arena to `length` bytes, keeping the allocation.
     #[inline]
     pub(super) fn truncate(&mut self, length: usize) {
         self.end = self.end.min(length);
@@ -28,7 +29,7 @@ impl Arena {
         self.bytes.get(range).unwrap_or_default()
     }
 
-    /// The bytes from a place on, and what else is in the memory behind them.
+    /// Returns the storage from `start` onwards, including the unspecified bytes after the end.
     #[inline]
     pub(super) fn from(&self, start: usize) -> &[u8] {
         self.bytes.get(start..).unwrap_or_default()
@@ -39,7 +40,8 @@ impl Arena {
         self.bytes.get_mut(range).unwrap_or_default()
     }
 
-    /// Room for at least so many bytes, of which some become part of the arena by [`Self::advance`].
+    /// Returns at least `length` bytes of spare capacity. Commit written bytes with
+    /// [`Self::advance`].
     #[inline]
     pub(super) fn room(&mut self, length: usize) -> &mut [u8] {
         if self.bytes.len() - self.end < length {
@@ -48,7 +50,8 @@ impl Arena {
         &mut self.bytes[self.end..]
     }
 
-    /// So many bytes from a place on, of which some are part of the arena, and some become so by [`Self::advance`].
+    /// Returns `LENGTH` bytes of storage from `start`, which may overlap stored bytes. Commit new
+    /// bytes with [`Self::advance`].
     #[inline]
     pub(super) fn room_from<const LENGTH: usize>(&mut self, start: usize) -> Option<&mut [u8; LENGTH]> {
         if self.bytes.len() < start + LENGTH {
@@ -73,7 +76,7 @@ impl Arena {
         self.end += bytes.len();
     }
 
-    /// Appends bytes that are there already.
+    /// Appends a copy of a range of the stored bytes.
     pub(super) fn repeat(&mut self, range: Range<usize>) {
         let length = range.len();
         self.room(length);
@@ -81,7 +84,7 @@ impl Arena {
         self.end += length;
     }
 
-    /// Has something else append bytes.
+    /// Lets `write` append bytes through the underlying vector.
     pub(super) fn write<T>(&mut self, write: impl FnOnce(&mut Vec<u8>) -> T) -> T {
         self.bytes.truncate(self.end);
         let done = write(&mut self.bytes);

@@ -1,63 +1,67 @@
-//! Header lines as nearly all are: copied and taken apart many bytes at a time. Any other goes the careful way.
+//! SIMD fast path that copies and splits regular header lines. Other lines use the scalar parser.
 
 use super::HeaderId;
 use crate::http::scan::is_control;
 use wide::u8x16;
 
-/// Most of a head that is looked at in one go.
+/// Maximum number of bytes of a head that one pass scans.
 const MOST: usize = 1024;
-/// Bytes that are copied together; as many as a mask has bits.
+/// Number of bytes copied at once, one per bit of a `u64` mask.
 const BLOCK: usize = 64;
-/// Room for the copy: the last block is whole, and the name of the last line is looked at with what stands behind.
+/// Size of the output buffer. The slack allows copying a whole last block and reading past the last
+/// name.
 pub(super) const ROOM: usize = MOST + 2 * BLOCK;
 
-/// Header lines that are being copied. The copy has the same places as the text; what of it is behind [`Self::at`] means nothing yet.
+/// Cursor that copies header lines. The copy has the same offsets as the input, and is only valid
+/// before [`Self::at`].
 #[derive(Debug)]
 pub(crate) struct Lines<'a> {
     text: &'a [u8],
-    /// Where the next line begins.
+    /// Offset of the next line.
     at: usize,
-    /// How far the text has been copied.
+    /// Number of input bytes copied so far.
     copied: usize,
-    /// A bit for each control character of the block copied last.
+    /// Bit mask of the control characters in the last copied block.
     controls: u64,
 }
 
-/// A line that has been copied.
+/// Location of a copied header line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Line {
-    /// Where the name begins.
+    /// Offset of the name.
     pub(super) start: usize,
-    /// How long the name is.
+    /// Length of the name.
     pub(super) name: usize,
-    /// How long the value is.
+    /// Length of the value.
     pub(super) value: usize,
     pub(super) id: HeaderId,
 }
 
-/// Bytes around name and value: a colon and a blank, and the end of the line.
+/// Length of `": "` plus CRLF in a header line.
 pub(super) const AROUND: usize = 4;
 
 impl<'a> Lines<'a> {
-    /// The lines at the start of a text.
+    /// Creates a cursor at the start of `text`.
     #[inline]
     pub(crate) fn of(text: &'a [u8]) -> Self {
         Self { text: &text[..text.len().min(MOST)], at: 0, copied: 0, controls: 0 }
     }
 
-    /// How many bytes the lines have that were taken.
+    /// Returns the total length of the lines parsed so far.
     #[inline]
     pub(crate) fn taken(&self) -> usize {
         self.at
     }
 
-    /// Copies the next line, its name in lower case. None: the line is not plain, not whole, or too long. Plain is `name: value` with
-    /// one blank before the value and none behind it, an end of line as it should be, and no line that goes on.
+    /// Copies the next line with its name in lower case. Returns `None` unless it is complete,
+    /// short enough and regular: `name: value` with one space, no trailing space, CRLF and no
+    /// continuation line.
     #[inline]
     pub(super) fn next(&mut self, out: &mut [u8; ROOM]) -> Option<Line> {
         let start = self.at;
         let end = self.next_control(out)?;
-        // The last byte of the value, the end of the line, and what follows. A value that goes on begins with a blank there.
+        // Load the last byte of the value, the CRLF and the next byte, which is whitespace for a
+        // continuation line.
         let around = self.text.get(end.wrapping_sub(1)..)?.first_chunk::<4>()?;
         let [last, b'\r', b'\n', next] = *around else { return None };
         let length = end - start;
@@ -69,18 +73,18 @@ impl<'a> Lines<'a> {
             Some(found) => found,
             None => lower_name(line)?,
         };
-        // Where there is no value, the last is a carriage return.
+        // For an empty value, `first` is the carriage return.
         let [b':', b' ', first] = *line.get(name..)?.first_chunk::<3>()? else { return None };
         if first <= b' ' || name >= length {
             return None;
         }
-        // The next block may begin with it, and nobody may ask for the next line.
+        // The LF may be the first byte of the next block, which might never be copied.
         *out.get_mut(end + 1)? = b'\n';
         self.at = end + 2;
         Some(Line { start, name, value: length - name - 2, id })
     }
 
-    /// Where the first control character is from the start of the line on.
+    /// Returns the offset of the first control character at or after the start of the line.
     #[inline]
     fn next_control(&mut self, out: &mut [u8; ROOM]) -> Option<usize> {
         let mut from = self.at;
@@ -96,7 +100,7 @@ impl<'a> Lines<'a> {
         }
     }
 
-    /// Copies the next block; none: there is no more.
+    /// Copies the next block. Returns `None` at the end of the input.
     #[inline]
     fn copy_block(&mut self, out: &mut [u8; ROOM]) -> Option<()> {
         let to = out.get_mut(self.copied..)?.first_chunk_mut::<BLOCK>()?;
@@ -110,7 +114,7 @@ impl<'a> Lines<'a> {
     }
 }
 
-/// Copies a block; a bit for each of its control characters.
+/// Copies a block and returns the bit mask of its control characters.
 #[inline(always)]
 fn copy(from: &[u8; BLOCK], to: &mut [u8; BLOCK]) -> u64 {
     let mut controls = 0;
@@ -123,7 +127,7 @@ fn copy(from: &[u8; BLOCK], to: &mut [u8; BLOCK]) -> u64 {
     controls
 }
 
-/// Copies the bytes behind the last whole block; none: there are none.
+/// Copies the final partial block. Returns `None` if it is empty.
 #[inline(never)]
 fn copy_last(rest: &[u8], to: &mut [u8; BLOCK]) -> Option<u64> {
     let mut from = [b' '; BLOCK];
@@ -131,7 +135,8 @@ fn copy_last(rest: &[u8], to: &mut [u8; BLOCK]) -> Option<u64> {
     (!rest.is_empty()).then(|| copy(&from, to))
 }
 
-/// Makes the name at the start of `text` lower case. None: there is a byte in it that is no letter, digit or dash, or it is empty.
+/// Lower-cases the leading letters, digits and dashes of `text`, and returns their length and
+/// header ID. Returns `None` if there are none.
 #[inline(never)]
 fn lower_name(text: &mut [u8]) -> Option<(usize, HeaderId)> {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || *byte == b'-';

@@ -1,8 +1,9 @@
-//! Values that are lists (RFC 9110 section 5.6.1).
+//! Parsing of comma-separated header values (RFC 9110 section 5.6.1).
 
 use memchr::memchr;
 
-/// Splits a list header's value at commas outside quotes, trimmed, empty elements kept out (RFC 9110 5.6.1).
+/// Splits a header value at commas outside quotes, trimming elements and skipping empty ones (RFC
+/// 9110 5.6.1).
 pub fn list_elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut rest = Some(value);
     std::iter::from_fn(move || {
@@ -18,7 +19,7 @@ pub fn list_elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Where the first element of a list ends: at a comma outside quotes, or at the end.
+/// Returns the offset of the first comma outside quotes, or the length of `text`.
 fn list_element_end(text: &[u8]) -> usize {
     if memchr(b'"', text).is_none() {
         return memchr(b',', text).unwrap_or(text.len());

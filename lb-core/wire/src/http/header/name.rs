@@ -1,8 +1,8 @@
-//! Names of headers.
+//! Header names: IDs of well-known headers and precomputed lookup keys.
 
 mod often;
 
-/// Headers that lb itself looks at, so that finding one is an integer comparison.
+/// ID of a well-known header that lb inspects, which makes its lookup an integer comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
 #[allow(missing_docs)] // each variant is the header of that name
@@ -35,7 +35,8 @@ pub enum HeaderId {
 }
 
 impl HeaderId {
-    /// Headers that say something of their connection, or of where their message ends or goes: whoever reads one has to see it.
+    /// Bit set of the headers that affect the connection, framing or routing, and so need
+    /// processing by the parser.
     pub(crate) const SPECIAL: u32 = Self::Connection.bit()
         | Self::ContentLength.bit()
         | Self::Expect.bit()
@@ -46,17 +47,17 @@ impl HeaderId {
         | Self::TransferEncoding.bit()
         | Self::Upgrade.bit();
 
-    /// The id's own bit in a set of ids.
+    /// Returns this ID's bit in a set of IDs.
     #[inline]
     pub(crate) const fn bit(self) -> u32 {
         1 << self as u32
     }
 
-    /// The id of a lower-case name.
+    /// Returns the ID of a lower-case header name.
     #[inline]
     pub fn of(name: &[u8]) -> Self {
         use HeaderId::*;
-        // Length first: it decides alone for most names, and the comparison is then of a fixed size.
+        // Match on the length first: it rules out most names and makes the comparison fixed-size.
         match name.len() {
             2 if name == b"te" => Te,
             4 if name == b"host" => Host,
@@ -102,7 +103,7 @@ impl HeaderId {
     }
 }
 
-/// A header name prepared for look-ups: lower-cased once, at load.
+/// A header name precomputed for lookups, lower-cased once when the configuration is loaded.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct HeaderKey {
     id: HeaderId,
@@ -110,20 +111,20 @@ pub struct HeaderKey {
 }
 
 impl HeaderKey {
-    /// Prepares `name` in any case.
+    /// Creates a key from a name in any case.
     #[inline]
     pub fn new(name: &[u8]) -> Self {
         let name = name.to_ascii_lowercase().into_boxed_slice();
         Self { id: HeaderId::of(&name), name }
     }
 
-    /// The lower-case name.
+    /// Returns the lower-case name.
     #[inline]
     pub fn name(&self) -> &[u8] {
         &self.name
     }
 
-    /// The id.
+    /// Returns the ID of the name.
     #[inline]
     pub fn id(&self) -> HeaderId {
         self.id

@@ -1,15 +1,16 @@
-//! Names that come often, found by one comparison. All others take a longer way to the same end.
+//! Perfect hash that recognises common header names with one comparison. Other names take a slower
+//! path with the same result.
 
 use super::HeaderId;
 use wide::u8x16;
 
-/// The length of the longest name that is found here.
+/// Maximum length of a name in the table.
 const LONGEST: usize = 15;
 
-/// A factor that gives each name of [`NAMES`] a place of its own, found by trying.
+/// Hash multiplier, found by search, that maps each name in [`NAMES`] to a distinct slot.
 const FACTOR: u64 = 0x0a21_bdea_9c5c_da73;
 
-/// How many places there are.
+/// Number of slots in the hash table.
 const PLACES: usize = 128;
 
 const NAMES: [(&str, HeaderId); 48] = [
@@ -63,7 +64,7 @@ const NAMES: [(&str, HeaderId); 48] = [
     ("x-request-id", HeaderId::Other),
 ];
 
-/// The names by their places, filled up with zeros, and their ids. What no name has is at the other places.
+/// Zero-padded names and their IDs, by slot. Unused slots hold 0xff, which no header name contains.
 static TABLE: ([[u8; 16]; PLACES], [HeaderId; PLACES]) = {
     let (mut names, mut ids) = ([[0xff; 16]; PLACES], [HeaderId::Other; PLACES]);
     let mut at = 0;
@@ -83,7 +84,7 @@ static TABLE: ([[u8; 16]; PLACES], [HeaderId; PLACES]) = {
     (names, ids)
 };
 
-/// Masks of so many bytes at the start.
+/// Prefix masks: entry `n` selects the first `n` bytes.
 static FIRST: [[u8; 16]; 16] = {
     let mut all = [[0; 16]; 16];
     let mut length = 0;
@@ -104,8 +105,8 @@ const fn place(name: u128) -> usize {
 }
 
 impl HeaderId {
-    /// Makes the name before the first colon lower case, where it is one that comes often: its length and its id. A control character
-    /// in it may pass for a dash.
+    /// If the text before the first colon is a common header name, lower-cases it and returns its
+    /// length and ID. A control character may be mistaken for a dash.
     #[inline(always)]
     pub(in crate::http::header) fn often(text: &mut [u8; 16]) -> Option<(usize, Self)> {
         let bytes = u8x16::new(*text);
@@ -115,7 +116,7 @@ impl HeaderId {
         }
         let length = colons.trailing_zeros() as usize % 16;
         let within = u8x16::new(FIRST[length]);
-        // Digits and dashes have that bit already, and only capitals become letters by it.
+        // Digits and dashes already have bit 0x20, and setting it turns only capitals into letters.
         let name = (bytes | u8x16::splat(0x20)) & within;
         let place = place(u128::from_le_bytes(name.to_array())) % PLACES;
         if !name.cmp_eq(u8x16::new(TABLE.0[place])).all() {
