@@ -1,4 +1,4 @@
-//! Time since the start of the process, for values that live in atomics.
+//! Cached monotonic time, and milliseconds since process start for timestamps stored in atomics.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -8,22 +8,24 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 static START: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 thread_local! {
-    /// The time of the step that the thread is in; none between steps.
+    /// Cached time of the current task step. `None` between steps.
     static STEP: Cell<Option<Instant>> = const { Cell::new(None) };
-    /// The instant that [`at`] was asked for last, with its answer. Within a step most callers ask for the same one.
+    /// Last argument and result of [`at`]. Within a step, most callers pass the same instant.
     static LAST: Cell<(Option<Instant>, u64)> = const { Cell::new((None, 0)) };
 }
 
-/// The time when the present step of a task began; outside of steps, the time.
+/// Returns the time cached at the start of the current task step, or the actual time outside a
+/// step.
 #[inline]
 pub fn now() -> Instant {
     STEP.get().unwrap_or_else(Instant::now)
 }
 
-/// Does one step of a task, for which the clock is read once, as HAProxy does for all that it finds to do at a time: a step never waits.
+/// Runs one non-blocking step of a task with the clock read only once, as HAProxy does per event
+/// loop iteration.
 #[inline]
 pub fn step<T>(work: impl FnOnce() -> T) -> T {
-    /// Ends the step, also by a panic.
+    /// Guard that restores the previous cached time, even on panic.
     struct Step(Option<Instant>);
     impl Drop for Step {
         fn drop(&mut self) {
@@ -34,26 +36,28 @@ pub fn step<T>(work: impl FnOnce() -> T) -> T {
     work()
 }
 
-/// When the process first asked for the time; asked first thing in `main`, it is the start of the process.
+/// Returns the time of the first call. `main` calls this first, which makes it the process start
+/// time.
 #[inline]
 pub fn start() -> Instant {
     *START
 }
 
-/// Milliseconds since [`start`], at least 1, so that 0 can say "never".
+/// Returns the milliseconds since [`start`], at least 1 so that 0 can mean "never".
 #[inline]
 pub fn millis() -> u64 {
     at(now())
 }
 
-/// Milliseconds since a moment, which may lie before [`start`]: see [`ago`].
+/// Returns the milliseconds since the timestamp `moment`, which may precede [`start`]; see [`ago`].
 #[inline]
 pub fn since(moment: &AtomicU64) -> u64 {
     let passed = millis().wrapping_sub(moment.load(Ordering::Relaxed));
     u64::try_from(passed.cast_signed()).unwrap_or(0)
 }
 
-/// The moment so many milliseconds ago; before [`start`] it is negative, in two's complement.
+/// Returns the timestamp of `millis_ago` milliseconds ago. Timestamps before [`start`] are
+/// negative, in two's complement.
 #[inline]
 pub fn ago(millis_ago: u64) -> u64 {
     match millis().wrapping_sub(millis_ago) {
@@ -62,7 +66,7 @@ pub fn ago(millis_ago: u64) -> u64 {
     }
 }
 
-/// Milliseconds from [`start`] to `instant`, at least 1.
+/// Returns the milliseconds from [`start`] to `instant`, at least 1.
 #[inline]
 pub fn at(instant: Instant) -> u64 {
     match LAST.get() {
@@ -75,13 +79,13 @@ pub fn at(instant: Instant) -> u64 {
     }
 }
 
-/// Whole seconds since 1970, as certificates count time.
+/// Returns whole seconds since the Unix epoch, for comparison with certificate times.
 pub fn unix_seconds() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
 }
 
-/// Durations as whole milliseconds.
+/// Converts a duration to whole milliseconds, saturating on overflow.
 #[inline]
 pub fn whole_millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)

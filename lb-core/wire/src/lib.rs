@@ -1,6 +1,7 @@
-//! Connections, HTTP messages and the small protocols around them: the ground that lb-core stands on.
+//! Low-level building blocks of lb-core: connections, HTTP messages and related protocols.
 //!
-//! Nothing here knows of rules, proxies or servers. lb-core has each module under the same name.
+//! This crate has no notion of rules, proxies or servers. lb-core exposes each module under the
+//! same name.
 
 pub mod clock;
 pub mod connect;

@@ -1,4 +1,4 @@
-//! Facts and live numbers of the whole process: who it is, since when it runs, how many connections it carries.
+//! Process-wide information and counters, such as the host name, start time and connection count.
 
 use crate::sys;
 pub use haproxy_cfg_parser::Severity;
@@ -8,32 +8,33 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::{Instant, SystemTime};
 
-/// What does not change after the start.
+/// Process information that is fixed at startup.
 #[derive(Clone, Debug)]
 pub struct Facts {
-    /// The process's id as logs print it (`%pid`).
+    /// Process ID as logged (`%pid`).
     pub pid: u32,
-    /// The system's host name (`%H`, `hostname`), cut at nothing.
+    /// Untruncated host name of the system (`%H`, `hostname`).
     pub hostname: String,
-    /// `node`, else the host name.
+    /// Value of the `node` keyword, or the host name by default.
     pub node: String,
-    /// When it started, by the wall clock ...
+    /// Wall-clock start time.
     pub started_at: SystemTime,
-    /// ... and by the steady clock.
+    /// Monotonic start time.
     pub started: Instant,
-    /// Traffic threads (`nbthread`).
+    /// Number of traffic threads (`nbthread`).
     pub threads: usize,
 }
 
 static FACTS: OnceLock<Facts> = OnceLock::new();
 
-/// Says the facts; to be called once, before the first traffic thread starts. Later calls change nothing.
+/// Sets the process information. Call once, before the first traffic thread starts; later calls are
+/// ignored.
 pub fn set_facts(facts: Facts) {
-    // A second engine in one process (tests) shares the first one's facts.
+    // A second engine in the same process, as in tests, shares the first one's values.
     let _ = FACTS.set(facts);
 }
 
-/// The facts; where nobody set them, those of the calling process.
+/// Returns the process information, with defaults for the current process if it was never set.
 #[inline]
 pub fn facts() -> &'static Facts {
     FACTS.get_or_init(|| {
@@ -53,12 +54,12 @@ type Tell = Box<dyn Fn(Severity, &str) + Send + Sync>;
 
 static TELL: OnceLock<Tell> = OnceLock::new();
 
-/// Says where messages for the operator go while the process runs; only the first call counts.
+/// Installs the handler for runtime messages to the operator. Only the first call has an effect.
 pub fn set_tell(tell: impl Fn(Severity, &str) + Send + Sync + 'static) {
     let _ = TELL.set(Box::new(tell));
 }
 
-/// Tells the operator; nobody hears it unless [`set_tell`] was called.
+/// Reports a message to the operator. Discards it unless [`set_tell`] has been called.
 pub fn tell(severity: Severity, text: &str) {
     if severity == Severity::Warning {
         live().warnings.fetch_add(1, Ordering::Relaxed);
@@ -68,91 +69,93 @@ pub fn tell(severity: Severity, text: &str) {
     }
 }
 
-/// What threads may claim before others, where a process may.
+/// Resource limits that allow a thread to raise its scheduling priority.
 const CLAIMS: &[Resource] = &[Resource::RLIMIT_RTPRIO, Resource::RLIMIT_NICE];
 
-/// A program that the configuration names, about to be started. What this process may claim for its own threads, it may not.
+/// Builds the command for an external program named in the configuration. The program does not
+/// inherit this process's right to raise its priority.
 pub fn program(path: &str) -> Command {
     let mut command = Command::new(path);
     let may_claim = |resource: &Resource| getrlimit(*resource).is_ok_and(|(_, hard)| hard > 0);
-    // Else it is started the cheaper way, which leaves no room for it.
+    // Only add the `pre_exec` hook if needed, because it disables the cheaper `posix_spawn` path.
     if CLAIMS.iter().any(may_claim) {
         sys::deny(&mut command, CLAIMS);
     }
     command
 }
 
-/// The system's host name; empty where it cannot be read.
+/// Returns the system's host name, or an empty string if it cannot be read.
 pub fn hostname() -> String {
     nix::unistd::gethostname().ok().and_then(|name| name.into_string().ok()).unwrap_or_default()
 }
 
-/// Milliseconds since the start of the process.
+/// Returns the milliseconds since process start.
 pub fn uptime_millis() -> u64 {
     crate::clock::whole_millis(facts().started.elapsed())
 }
 
-/// What traffic threads say of themselves about once a second, summed up.
+/// Sums of the load figures that each traffic thread publishes about once a second.
 #[derive(Debug, Default)]
 pub struct Load {
-    /// Tasks that have not ended (`Tasks`).
+    /// Number of live tasks (`Tasks`).
     pub tasks: AtomicU64,
-    /// Tasks that other threads have woken and that have not run yet (`Run_queue`).
+    /// Number of tasks woken by other threads that have not run yet (`Run_queue`).
     pub queue: AtomicU64,
-    /// Exchanges and sessions now (`CurrStreams`).
+    /// Number of current exchanges and sessions (`CurrStreams`).
     pub streams: AtomicU64,
-    /// Streams since the start (`CumStreams`).
+    /// Total number of streams since startup (`CumStreams`).
     pub begun: AtomicU64,
-    /// Shares of the last second that each spent waiting, in percent.
+    /// Sum of the threads' idle percentages over the last second.
     pub idle: AtomicU64,
     /// Bytes sent to clients within the last second (`BytesOutRate`).
     pub sent: AtomicU64,
-    /// Bytes given to compression within the last second (`CompressBpsIn`) ...
+    /// Bytes of compression input within the last second (`CompressBpsIn`).
     pub compressing: AtomicU64,
-    /// ... and what it made of them (`CompressBpsOut`).
+    /// Bytes of compression output within the last second (`CompressBpsOut`).
     pub compressed: AtomicU64,
-    /// Bytes of buffers that are kept for exchanges, those in use included (`PoolAlloc_bytes`) ...
+    /// Bytes allocated for exchange buffers, including those in use (`PoolAlloc_bytes`).
     pub buffers: AtomicU64,
-    /// ... and of those in use (`PoolUsed_bytes`).
+    /// Bytes of exchange buffers in use (`PoolUsed_bytes`).
     pub lent: AtomicU64,
 }
 
-/// Numbers that change while the process runs.
+/// Process-wide counters and flags.
 #[derive(Debug, Default)]
 pub struct Live {
-    /// Client connections now (`%ac`).
+    /// Number of current client connections (`%ac`).
     pub connections: AtomicU32,
-    /// Log messages that no target took (`DroppedLogs`).
+    /// Number of log messages that were dropped (`DroppedLogs`).
     pub dropped_logs: AtomicU64,
-    /// A soft stop has begun (`stopping`).
+    /// Whether a soft stop has begun (`stopping`).
     pub stopping: AtomicBool,
-    /// The listening sockets were given to another process, which is to go on with them.
+    /// Whether the listening sockets were handed over to a successor process.
     pub handed_over: AtomicBool,
-    /// Sums of what the threads said of themselves within the last second.
+    /// Load of the traffic threads over the last second.
     pub threads: Load,
-    /// Messages that could not be read, kept for `show errors`.
+    /// Number of invalid messages captured for `show errors`.
     pub captured: AtomicU64,
-    /// How often a client's connection was the last one that `maxconn` allows (`MaxconnReached`).
+    /// Number of times that the global `maxconn` was reached (`MaxconnReached`).
     pub full: AtomicU64,
-    /// Names that did not resolve (`FailedResolutions`).
+    /// Number of failed DNS resolutions (`FailedResolutions`).
     pub unresolved: AtomicU64,
-    /// Bytes that went from one connection to the other through pipes (`TotalSplicedBytesOut`).
+    /// Total bytes spliced through pipes (`TotalSplicedBytesOut`).
     pub spliced: AtomicU64,
-    /// TLS sessions with clients and servers now (`CurrSslConns`) ...
+    /// Number of current TLS connections with clients and servers (`CurrSslConns`).
     pub tls_now: AtomicU32,
-    /// ... and since the start (`CumSslConns`).
+    /// Total number of TLS connections since startup (`CumSslConns`).
     pub tls_total: AtomicU64,
-    /// Warnings told since the process carries traffic (`TotalWarnings`).
+    /// Number of warnings since the process began serving traffic (`TotalWarnings`).
     pub warnings: AtomicU32,
-    /// Milliseconds from the start of the process until it carried traffic; 0: it does not yet (`BootTime_ms`).
+    /// Milliseconds from process start until it served traffic, or 0 while still starting
+    /// (`BootTime_ms`).
     pub boot: AtomicU64,
-    /// Limit of the process's memory in MiB; 0: none (`Memmax_MB`).
+    /// Memory limit of the process in MiB, or 0 for none (`Memmax_MB`).
     pub memory: AtomicU64,
     next_exchange: AtomicU32,
 }
 
 impl Live {
-    /// The number of the next exchange (`%rt`), from 0 and wrapping.
+    /// Allocates the next exchange number (`%rt`). Starts at 0 and wraps.
     #[inline]
     pub fn next_exchange(&self) -> u32 {
         self.next_exchange.fetch_add(1, Ordering::Relaxed)
@@ -188,7 +191,7 @@ static LIVE: Live = Live {
     next_exchange: AtomicU32::new(0),
 };
 
-/// The live numbers of this process.
+/// Returns the process-wide counters.
 #[inline]
 pub fn live() -> &'static Live {
     &LIVE

@@ -1,24 +1,24 @@
-//! The cookie in the first packet of an RDP connection (MS-RDPBCGR 2.2.1.1): `Cookie: NAME=VALUE` and an end of line
-//! behind eleven bytes of TPKT and X.224 headers.
+//! Parser for the cookie in the first packet of an RDP connection (MS-RDPBCGR 2.2.1.1):
+//! `Cookie: NAME=VALUE` and CRLF, after 11 bytes of TPKT and X.224 headers.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
-/// What was found.
+/// Result of searching for an RDP cookie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cookie<'a> {
-    /// The value.
+    /// The cookie's value.
     Found(&'a [u8]),
     /// The packet has no such cookie.
     None,
-    /// The bytes end too early to tell.
+    /// More data is needed to decide.
     Short,
 }
 
-/// Bytes before the cookie.
+/// Length of the TPKT and X.224 headers that precede the cookie.
 const HEADERS: usize = 11;
 const LABEL: &[u8] = b"Cookie:";
 
-/// The cookie of that name; of any where the name is empty.
+/// Finds the cookie called `name`, or any cookie if `name` is empty.
 pub fn cookie<'a>(bytes: &'a [u8], name: &[u8]) -> Cookie<'a> {
     let Some(rest) = bytes.get(HEADERS..).filter(|rest| rest.len() > LABEL.len()) else {
         return Cookie::Short;
@@ -51,8 +51,8 @@ pub fn cookie<'a>(bytes: &'a [u8], name: &[u8]) -> Cookie<'a> {
     }
 }
 
-/// The server that a `msts` cookie names: its IPv4 address and port as numbers in the byte order of a PC, and
-/// `.0000`.
+/// Decodes the server address in an `msts` cookie: the IPv4 address and port as little-endian
+/// decimal numbers, followed by `.0000`.
 pub fn server(value: &[u8]) -> Option<SocketAddr> {
     let text = std::str::from_utf8(value).ok()?;
     let mut parts = text.split('.');
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn names_a_server() {
-        // The example of Microsoft's protocol description.
+        // Example from Microsoft's protocol documentation.
         assert_eq!(server(b"3640205228.15629.0000"), "172.31.249.216:3389".parse().ok());
         assert_eq!(server(b"3640205228"), None);
         assert_eq!(server(b"x.1.0"), None);

@@ -1,9 +1,9 @@
-//! What each traffic thread carries now, for operators who look at it and end it: exchanges, TCP sessions, sessions of
-//! the runtime API.
+//! Per-thread table of active exchanges, TCP sessions and runtime API sessions, which operators can
+//! list and kill.
 //!
-//! A thread keeps its own roll, which only its tasks touch: an entry costs a request no lock, no reference count and no
-//! memory that is not used again. It names proxies and servers by where they are in memory ([`Identity`]), and whoever
-//! looks finds their names in the plans. A connection that is idle is on no roll.
+//! Only a thread's own tasks access its table, so an entry needs no lock or reference count and
+//! reuses its memory. Entries refer to proxies and servers by memory address ([`Identity`]), which
+//! readers resolve to names through the plans. Idle connections have no entry.
 
 use crate::clock::whole_millis;
 use crate::thread::{self, Woken};
@@ -20,44 +20,44 @@ thread_local! {
     static COUNT: Cell<u64> = const { Cell::new(0) };
 }
 
-/// A proxy or a server, by where it is in memory: to be compared, never followed. It is another's only once nothing
-/// that is on a roll holds the first one any more.
+/// Memory address of a proxy or server, used only for comparison and never dereferenced. The
+/// address cannot be reused while a listed session still holds the object.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Identity(usize);
 
 impl Identity {
-    /// That of a shared object.
+    /// Returns the identity of the object in an `Arc`.
     #[inline]
     pub fn of<T>(object: &Arc<T>) -> Self {
         Self(Arc::as_ptr(object).addr())
     }
 
-    /// That of nothing.
+    /// Returns whether this identity refers to no object.
     #[inline]
     pub fn is_none(self) -> bool {
         self.0 == 0
     }
 }
 
-/// What something is about.
+/// Processing stage of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Rules look at the request, or wait for more of it.
+    /// Rules are evaluating the request, or waiting for more of it.
     Rules,
-    /// The exchange waits for a server.
+    /// The session is queued for a server.
     Queue,
-    /// A server is connected to.
+    /// A server connection is being established.
     Connect,
-    /// The server has the request, or gets it.
+    /// The request is being sent, or its response awaited.
     Answer,
-    /// Bytes go from side to side.
+    /// Data is being relayed.
     Data,
-    /// The session is one of the runtime API.
+    /// The session belongs to the runtime API.
     Commands,
 }
 
 impl Stage {
-    /// Three letters.
+    /// Returns the stage's three-letter abbreviation.
     pub fn name(self) -> &'static str {
         match self {
             Self::Rules => "REQ",
@@ -70,32 +70,32 @@ impl Stage {
     }
 }
 
-/// An exchange or session that runs, as operators see it.
+/// Description of an active exchange or session, as shown to operators.
 #[derive(Clone, Copy, Debug)]
 pub struct Row {
-    /// The number among all that this process has carried.
+    /// Session ID, unique within the process.
     pub id: u64,
-    /// The thread that carries it, from 0.
+    /// Zero-based index of the owning thread.
     pub thread: usize,
-    /// The client's address; none for a unix socket.
+    /// Client address. `None` for a Unix socket.
     pub src: Option<SocketAddr>,
-    /// The address that it reached.
+    /// Destination address of the client connection.
     pub dst: Option<SocketAddr>,
-    /// The number of the `bind` line.
+    /// ID of the listener (`bind` line).
     pub listener: u32,
-    /// Which request of its connection it is, from 1.
+    /// Position of the request on its connection, starting at 1.
     pub request: u64,
-    /// When it began ...
+    /// Monotonic start time.
     pub began: Instant,
-    /// ... by the wall clock.
+    /// Wall-clock start time.
     pub began_at: SystemTime,
-    /// What it is about.
+    /// Current processing stage.
     pub stage: Stage,
     /// Connection attempts after the first.
     pub retries: u32,
-    /// The plan's.
+    /// Generation of the plan that the session uses.
     pub generation: u64,
-    /// The frontend; none for a session of the runtime API.
+    /// The frontend. Unset for a runtime API session.
     pub frontend: Identity,
     /// The backend, once chosen.
     pub backend: Identity,
@@ -104,25 +104,25 @@ pub struct Row {
 }
 
 impl Row {
-    /// The age in milliseconds.
+    /// Returns the session's age in milliseconds.
     pub fn age(&self) -> u64 {
         whole_millis(self.began.elapsed())
     }
 }
 
-/// Whether it is to end.
+/// Progress of a request to kill a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Runs,
-    /// The session is to end, and has not noticed yet.
+    /// A kill was requested, but the task has not noticed yet.
     Cut,
-    /// The session is ending.
+    /// The task has noticed the kill and is ending.
     Ends,
 }
 
-/// How its task is woken.
+/// Means of waking a session's task.
 enum Wake {
-    /// As at each change of phase.
+    /// Key of the connection's phase-change waker.
     Connection(usize),
     Session(Waker),
 }
@@ -133,11 +133,11 @@ struct Record {
     wake: Wake,
 }
 
-/// Keeps something on the roll of its thread. It must be dropped on that thread.
+/// Guard that keeps a session in its thread's session table. Must be dropped on that thread.
 #[derive(Debug)]
 pub struct Entry(Mark);
 
-/// An entry, for who asks whether it was ended; the default is none.
+/// Copyable handle for checking whether an entry was killed. The default refers to no entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mark(u32);
 
@@ -148,13 +148,13 @@ impl Default for Mark {
 }
 
 impl Entry {
-    /// An exchange, or a TCP session, of a connection.
+    /// Registers an exchange or TCP session of a client connection.
     #[inline]
     pub fn of(row: Row, woken: &Woken) -> Self {
         Self::insert(row, Wake::Connection(woken.key()))
     }
 
-    /// A session of the runtime API, whose task this wakes.
+    /// Registers a runtime API session, whose task is woken through `waker`.
     pub fn session(src: Option<SocketAddr>, listener: u32, waker: &Waker) -> Self {
         let now = Instant::now();
         let row =
@@ -167,44 +167,44 @@ impl Entry {
         let count = COUNT.get() + 1;
         COUNT.set(count);
         row.thread = thread::index();
-        // No two threads give the same number.
+        // Including the thread index makes the ID unique across threads.
         row.id = count * thread::MAX_THREADS as u64 + row.thread as u64;
         let key = ROLL.with_borrow_mut(|roll| roll.insert(Record { row, fate: Fate::Runs, wake }));
         Self(Mark(u32::try_from(key).unwrap_or(u32::MAX)))
     }
 
-    /// For who asks whether it was ended.
+    /// Returns a handle for checking whether the session was killed.
     #[inline]
     pub fn mark(&self) -> Mark {
         self.0
     }
 
-    /// The session goes on with something else.
+    /// Sets the session's processing stage.
     #[inline]
     pub fn enter(&self, stage: Stage) {
         self.0.edit(|row| row.stage = stage);
     }
 
-    /// The backend is chosen.
+    /// Records the chosen backend.
     #[inline]
     pub fn in_backend<T>(&self, backend: &Arc<T>) {
         self.0.edit(|row| row.backend = Identity::of(backend));
     }
 
-    /// The server is chosen, for an attempt after so many others.
+    /// Records the chosen server and the number of retries so far.
     #[inline]
     pub fn at_server<T>(&self, server: &Arc<T>, retries: u32) {
         self.0.edit(|row| (row.server, row.retries) = (Identity::of(server), retries));
     }
 
-    /// Waits until it is to end.
+    /// Waits until the session is killed.
     pub async fn cut(&self) {
         poll_fn(|_| if self.0.take_cut() { Poll::Ready(()) } else { Poll::Pending }).await;
     }
 }
 
 impl Row {
-    /// A row of something that began then; all else is still to be filled in.
+    /// Creates a row with the given start time and default values otherwise.
     #[inline]
     pub fn new(began: Instant, began_at: SystemTime) -> Self {
         Self {
@@ -243,7 +243,8 @@ impl Mark {
         });
     }
 
-    /// True once after the entry was ended: whoever waits for something gives up.
+    /// Returns `true` exactly once after the session is killed, so that the current wait is
+    /// aborted.
     #[inline]
     pub fn take_cut(self) -> bool {
         self != Self::default()
@@ -256,24 +257,25 @@ impl Mark {
             })
     }
 
-    /// The entry was ended, and that was noticed.
+    /// Returns whether the session was killed and its task has noticed.
     #[inline]
     pub fn is_ending(self) -> bool {
         ROLL.with_borrow(|roll| roll.get(self.0 as usize).is_some_and(|record| record.fate == Fate::Ends))
     }
 }
 
-/// All that the calling thread carries.
+/// Lists the calling thread's sessions.
 pub fn rows() -> Vec<Row> {
     ROLL.with_borrow(|roll| roll.iter().map(|(_, record)| record.row).collect())
 }
 
-/// How many the calling thread carries, and how many it has carried since its start.
+/// Returns the calling thread's current and total session counts.
 pub fn count() -> (usize, u64) {
     (ROLL.with_borrow(Slab::len), COUNT.get())
 }
 
-/// Ends those of the calling thread for which that holds; says how many. Their tasks are woken and do it.
+/// Kills the calling thread's sessions that match `which`, by waking their tasks. Returns their
+/// number.
 pub fn cut(which: impl Fn(&Row) -> bool) -> usize {
     ROLL.with_borrow_mut(|roll| {
         let mut count = 0;
@@ -291,7 +293,7 @@ pub fn cut(which: impl Fn(&Row) -> bool) -> usize {
     })
 }
 
-/// The waker of the calling task, for [`Entry::session`].
+/// Returns the calling task's waker, for [`Entry::session`].
 pub async fn waker() -> Waker {
     poll_fn(|cx: &mut Context<'_>| Poll::Ready(cx.waker().clone())).await
 }
@@ -311,7 +313,7 @@ mod tests {
         assert!(!other.mark().take_cut() && !other.mark().is_ending());
         drop(entry);
         assert_eq!(rows().len(), 1);
-        // Another has its place, and is another.
+        // A new entry reuses the slot but gets a new ID and state.
         let next = Entry::session(None, 3, &waker().await);
         assert!(rows().iter().all(|row| Some(row.id) != id));
         assert!(!next.mark().is_ending() && !Mark::default().take_cut());

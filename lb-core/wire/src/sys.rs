@@ -1,4 +1,4 @@
-//! The only room of this crate that may hold `unsafe`.
+//! System call wrappers. This is the only module of the crate that may use `unsafe`.
 #![allow(unsafe_code)]
 
 #[cfg(feature = "aws-lc")]
@@ -14,7 +14,7 @@ use std::sync::Arc;
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// Sets an integer TCP option that no wrapper crate knows.
+/// Sets an integer TCP socket option that the wrapper crates do not support.
 pub fn set_tcp_option(socket: &impl AsFd, name: libc::c_int, value: libc::c_int) -> io::Result<()> {
     let size = std::mem::size_of::<libc::c_int>() as libc::socklen_t;
     // SAFETY: the pointer and the size are those of `value`, which outlives the call; the descriptor is borrowed.
@@ -30,10 +30,12 @@ pub fn set_tcp_option(socket: &impl AsFd, name: libc::c_int, value: libc::c_int)
     if done == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Moves up to `length` bytes from one descriptor to another, one of which is a pipe, inside the kernel. Never waits.
+/// Moves up to `length` bytes between two descriptors with `splice`, without blocking. One of them
+/// must be a pipe.
 pub(crate) fn splice(from: BorrowedFd<'_>, to: BorrowedFd<'_>, length: usize) -> io::Result<usize> {
     let flags = libc::SPLICE_F_MOVE | libc::SPLICE_F_NONBLOCK;
-    // SAFETY: both descriptors are borrowed for the call, null offsets stand for "as they are", no memory is passed.
+    // SAFETY: both descriptors are borrowed for the call, null offsets select the current
+    // positions, and no memory is passed.
     let moved = unsafe {
         libc::splice(
             from.as_raw_fd(),
@@ -47,11 +49,12 @@ pub(crate) fn splice(from: BorrowedFd<'_>, to: BorrowedFd<'_>, length: usize) ->
     usize::try_from(moved).map_err(|_| io::Error::last_os_error())
 }
 
-/// Accepts a connection that does not block, with its source: one system call, where the standard library's is blocking.
+/// Accepts a non-blocking connection and its peer address in one system call. The standard
+/// library's `accept` returns a blocking socket.
 pub(crate) fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAddr)> {
     let flags = libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;
-    // SAFETY: the kernel writes an address of at most `length` bytes into the storage, and its length into `length`; what
-    // it returns, when not negative, is a descriptor that nobody else has.
+    // SAFETY: the kernel writes an address of at most `length` bytes into the storage, and its
+    // length into `length`. A non-negative result is a new descriptor with no other owner.
     let (accepted, source) = unsafe {
         socket2::SockAddr::try_init(|storage, length| {
             let fd = libc::accept4(listener.as_raw_fd(), storage.cast(), length, flags);
@@ -62,24 +65,25 @@ pub(crate) fn accept(listener: &TcpListener) -> io::Result<(TcpStream, SocketAdd
     Ok((accepted.into(), source))
 }
 
-/// Has the event loop watch a connection.
+/// Registers a connection with the event loop.
 pub(crate) fn watch(socket: &Arc<TcpStream>) -> io::Result<AsyncFd<Arc<TcpStream>>> {
-    // SAFETY: what is registered holds the socket open, and its descriptor is the same for all its life.
+    // SAFETY: the registered value keeps the socket open, and its descriptor never changes.
     Ok(unsafe { AsyncFd::register(Arc::clone(socket)) }?)
 }
 
-/// Has the event loop watch a listening socket for connections.
+/// Registers a listening socket with the event loop.
 pub(crate) fn watch_listener(socket: TcpListener) -> io::Result<AsyncFd<TcpListener>> {
-    // SAFETY: what is registered holds the socket open, and its descriptor is the same for all its life.
+    // SAFETY: the registered value keeps the socket open, and its descriptor never changes.
     Ok(unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) }?)
 }
 
-/// A program gives these up before it begins.
+/// Sets the limits for `resources` to zero in the child process before `exec`.
 pub(crate) fn deny(command: &mut Command, resources: &'static [Resource]) {
     let give_up = move || {
         resources.iter().try_for_each(|resource| setrlimit(*resource, 0, 0))?;
         Ok(())
     };
-    // SAFETY: between fork and exec it makes system calls alone, and neither allocates nor locks.
+    // SAFETY: between `fork` and `exec` the closure only makes system calls, and neither allocates
+    // nor locks.
     unsafe { command.pre_exec(give_up) };
 }

@@ -1,4 +1,4 @@
-//! Which traffic thread is running, and values that each thread keeps for itself.
+//! Index of the current traffic thread, and per-thread values and counters.
 
 mod errands;
 mod limit;
@@ -15,75 +15,76 @@ pub use rate_limit::RateLimit;
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Most traffic threads that one process may have (`nbthread`).
+/// Maximum number of traffic threads per process (`nbthread`).
 pub const MAX_THREADS: usize = 256;
 
 thread_local! {
     static INDEX: Cell<usize> = const { Cell::new(0) };
 }
 
-/// Says which traffic thread the calling OS thread is, from 0. Threads that carry no traffic stay at 0
-/// and must only read counters.
+/// Sets the zero-based index of the calling traffic thread. Other threads keep index 0 and must
+/// only read counters.
 pub fn set_index(index: usize) {
     INDEX.set(index.min(MAX_THREADS - 1));
 }
 
-/// The calling traffic thread, from 0.
+/// Returns the zero-based index of the calling traffic thread.
 #[inline]
 pub fn index() -> usize {
     INDEX.get()
 }
 
-/// A value on cache lines of its own.
+/// A value aligned to its own cache lines, to avoid false sharing.
 #[derive(Debug, Default)]
 #[repr(align(128))]
 struct Padded<T>(T);
 
-/// A value for each traffic thread; writers touch their own, readers combine all.
+/// One value per traffic thread. Each thread writes its own, and readers aggregate all of them.
 #[derive(Debug)]
 pub struct PerThread<T> {
     slots: Box<[Padded<T>]>,
 }
 
 impl<T: Default> PerThread<T> {
-    /// Slots for `threads` traffic threads (at least one).
+    /// Creates default values for `threads` traffic threads (at least one).
     pub fn new(threads: usize) -> Self {
         Self { slots: (0..threads.clamp(1, MAX_THREADS)).map(|_| Padded::default()).collect() }
     }
 }
 
 impl<T> PerThread<T> {
-    /// The calling thread's own value.
+    /// Returns the calling thread's value.
     #[inline]
     pub fn mine(&self) -> &T {
         let last = self.slots.len() - 1;
         &self.slots[index().min(last)].0
     }
 
-    /// The other threads' values, from the next thread's on.
+    /// Iterates over the other threads' values, starting with the next thread.
     pub fn others(&self) -> impl Iterator<Item = &T> {
         let own = index().min(self.slots.len() - 1);
         let (before, after) = self.slots.split_at(own);
         after.iter().skip(1).chain(before).map(|slot| &slot.0)
     }
 
-    /// All threads' values.
+    /// Iterates over all threads' values.
     pub fn iter(&self) -> impl Iterator<Item = &T> {
         self.slots.iter().map(|slot| &slot.0)
     }
 
-    /// The sum of one number over all threads.
+    /// Returns the wrapping sum of `read` over all threads.
     pub fn sum(&self, read: impl Fn(&T) -> u64) -> u64 {
         self.iter().map(read).fold(0, u64::wrapping_add)
     }
 
-    /// The largest of one number over all threads.
+    /// Returns the maximum of `read` over all threads.
     pub fn max(&self, read: impl Fn(&T) -> u64) -> u64 {
         self.iter().map(read).max().unwrap_or(0)
     }
 }
 
-/// A number that one thread writes and any may read: a plain load and store, no locked instruction.
+/// Counter with a single writer and any number of readers. Uses plain loads and stores, without
+/// locked instructions.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -94,25 +95,25 @@ impl Counter {
         self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
     }
 
-    /// Adds one.
+    /// Increments the counter. Only the owning thread may call this.
     #[inline]
     pub fn inc(&self) {
         self.add(1);
     }
 
-    /// The value.
+    /// Returns the current value.
     #[inline]
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 
-    /// Replaces the value (`clear counters`, maxima).
+    /// Overwrites the value, for `clear counters` and for maxima.
     #[inline]
     pub fn set(&self, n: u64) {
         self.0.store(n, Ordering::Relaxed);
     }
 
-    /// Keeps the larger of the value and `n`.
+    /// Raises the value to `n` if it is smaller.
     #[inline]
     pub fn raise(&self, n: u64) {
         if n > self.get() {

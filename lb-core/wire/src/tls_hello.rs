@@ -1,28 +1,28 @@
-//! TLS hellos as they pass in clear text: a parser that borrows, and never fails on what it does not know.
+//! Zero-copy parser for cleartext TLS hello messages that ignores unknown extensions.
 //!
-//! As in HAProxy, a hello is read from one record only. Each function tells apart what is no hello (`Ok(None)`) and
-//! what may become one with more bytes ([`Short`]).
+//! As in HAProxy, a hello is read from a single record. The functions distinguish data that is not
+//! a hello (`Ok(None)`) from data that is incomplete ([`Short`]).
 
-/// The bytes end too early to tell.
+/// Error indicating that more data is needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Short;
 
 /// Record type of the handshake protocol (RFC 8446 5.1).
 const HANDSHAKE: u8 = 0x16;
-/// Handshake type of a client's hello.
+/// Handshake message type of a ClientHello.
 const CLIENT_HELLO: u8 = 1;
-/// Server name indication (RFC 6066 3).
+/// Extension type of server name indication (RFC 6066 3).
 const SERVER_NAME: u16 = 0;
-/// Application-layer protocol negotiation (RFC 7301).
+/// Extension type of application-layer protocol negotiation (RFC 7301).
 const ALPN: u16 = 16;
-/// Keys for groups (RFC 8446 4.2.8).
+/// Extension type of `key_share` (RFC 8446 4.2.8).
 const KEY_SHARE: u16 = 51;
-/// Bytes of a client's hello before its session id: version and random.
+/// Length of the version and random fields that precede the session ID in a ClientHello.
 const FIXED: usize = 34;
-/// The longest record (RFC 5246 6.2.3).
+/// Maximum record length (RFC 5246 6.2.3).
 const LONGEST_RECORD: usize = (1 << 14) + 2048;
 
-/// A client's hello.
+/// A parsed TLS ClientHello.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClientHello<'a> {
     /// Cipher suites, two bytes each.
@@ -31,7 +31,7 @@ pub struct ClientHello<'a> {
 }
 
 impl<'a> ClientHello<'a> {
-    /// The data of the first extension of a type.
+    /// Returns the data of the first extension of type `kind`.
     pub fn extension(&self, kind: u16) -> Option<&'a [u8]> {
         let mut rest = self.extensions;
         while let Some((found, data, after)) = extension(rest) {
@@ -43,13 +43,13 @@ impl<'a> ClientHello<'a> {
         None
     }
 
-    /// The host name that the client asks for.
+    /// Returns the SNI host name.
     pub fn server_name(&self) -> Option<&'a [u8]> {
         host_name(self.extension(SERVER_NAME)?)
     }
 
-    /// The groups that the client has sent keys of, two bytes each (RFC 8446 4.2.8); none where it sent none, or where
-    /// they are cut.
+    /// Returns the groups of the client's key shares, two bytes each (RFC 8446 4.2.8). `None` if
+    /// the extension is missing or truncated.
     pub fn key_shares(&self) -> Option<Vec<u8>> {
         let (mut rest, _) = vector(self.extension(KEY_SHARE)?, 2)?;
         let mut groups = Vec::new();
@@ -60,7 +60,7 @@ impl<'a> ClientHello<'a> {
         rest.is_empty().then_some(groups)
     }
 
-    /// The protocol that the client would like best.
+    /// Returns the client's most preferred ALPN protocol.
     pub fn alpn(&self) -> Option<&'a [u8]> {
         match self.extension(ALPN)? {
             [_, _, length, name @ ..] => name.get(..usize::from(*length)),
@@ -69,16 +69,16 @@ impl<'a> ClientHello<'a> {
     }
 }
 
-/// The host name in the content of `server_name`.
+/// Extracts the host name from the data of a `server_name` extension.
 pub fn host_name(content: &[u8]) -> Option<&[u8]> {
-    // A list of names behind its length; the first, of type 0, behind its own.
+    // Layout: list length, type of the first name (0 for a host name), name length, name.
     match content {
         [_, _, 0, high, low, name @ ..] => name.get(..usize::from(u16::from_be_bytes([*high, *low]))),
         _ => None,
     }
 }
 
-/// The first extension, and what follows it.
+/// Parses one extension and returns its type, its data and the remaining input.
 fn extension(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     let [high, low, length_high, length_low, rest @ ..] = bytes else { return None };
     let (data, after) =
@@ -86,28 +86,28 @@ fn extension(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
     Some((u16::from_be_bytes([*high, *low]), data, after))
 }
 
-/// The type of the first handshake message.
+/// Returns the type of the first handshake message.
 ///
 /// # Errors
-/// [`Short`].
+/// Returns [`Short`] if the message is incomplete.
 pub fn handshake_type(bytes: &[u8]) -> Result<Option<u8>, Short> {
     Ok(message(bytes)?.map(|(kind, _)| kind))
 }
 
-/// A client's hello, whole.
+/// Parses a complete ClientHello.
 ///
 /// # Errors
-/// [`Short`].
+/// Returns [`Short`] if the message is incomplete.
 pub fn client_hello(bytes: &[u8]) -> Result<Option<ClientHello<'_>>, Short> {
     Ok(message(bytes)?.and_then(|(kind, body)| if kind == CLIENT_HELLO { parse(body) } else { None }))
 }
 
-/// The first handshake message: its type and body.
+/// Returns the type and body of the first handshake message.
 fn message(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, Short> {
     match bytes {
         [] => return Err(Short),
         [kind, ..] if *kind != HANDSHAKE => return Ok(None),
-        // Versions before 3.0 had other records.
+        // Versions before SSL 3.0 use a different record format.
         [_, major, _, ..] if *major < 3 => return Ok(None),
         _ => {}
     }
@@ -119,7 +119,7 @@ fn message(bytes: &[u8]) -> Result<Option<(u8, &[u8])>, Short> {
     body.get(..length).map(|body| Some((*kind, body))).ok_or(Short)
 }
 
-/// The body of a client's hello.
+/// Parses the body of a ClientHello.
 fn parse(body: &[u8]) -> Option<ClientHello<'_>> {
     if !matches!(body, [major, minor, ..] if *major >= 3 && *minor >= 1) {
         return None;
@@ -127,22 +127,23 @@ fn parse(body: &[u8]) -> Option<ClientHello<'_>> {
     let (_, rest) = vector(body.get(FIXED..)?, 1)?;
     let (ciphers, rest) = vector(rest, 2)?;
     let (_, rest) = vector(rest, 1)?;
-    // Without extensions nothing follows.
+    // The extensions block is optional.
     let extensions = vector(rest, 2).map_or(&[][..], |(extensions, _)| extensions);
     Some(ClientHello { ciphers, extensions })
 }
 
-/// Bytes behind a length of `size` bytes, and what follows them.
+/// Parses a vector with a length prefix of `size` bytes. Returns its contents and the remaining
+/// input.
 fn vector(bytes: &[u8], size: usize) -> Option<(&[u8], &[u8])> {
     let (length, rest) = bytes.split_at_checked(size)?;
     rest.split_at_checked(length.iter().fold(0, |sum, byte| sum << 8 | usize::from(*byte)))
 }
 
-/// The version that a client's hello names: major number in the upper, minor in the lower 16 bits. `capacity` bounds the
-/// message that can be waited for.
+/// Returns the ClientHello's protocol version, with the major number in the upper and the minor in
+/// the lower 16 bits. Waits for at most `capacity` bytes of the record.
 ///
 /// # Errors
-/// [`Short`].
+/// Returns [`Short`] if more data is needed.
 pub fn version(bytes: &[u8], capacity: usize) -> Result<Option<u32>, Short> {
     let number = |major: u8, minor: u8| u32::from(major) << 16 | u32::from(minor);
     let (version, end) = match bytes {
@@ -157,7 +158,7 @@ pub fn version(bytes: &[u8], capacity: usize) -> Result<Option<u32>, Short> {
             }
             (number(*hello_major, *hello_minor), 5 + length)
         }
-        // A hello in the form of SSL 2, as old clients begin with.
+        // SSL 2 hello format, used by old clients.
         [first, ..] if first & 0x80 != 0 => {
             let [high, low, kind, major, minor, ..] = bytes else { return Err(Short) };
             if *kind != CLIENT_HELLO {

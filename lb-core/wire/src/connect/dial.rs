@@ -1,4 +1,4 @@
-//! A fresh connection to a server.
+//! Opens a TCP or Unix socket connection to a server.
 
 use super::route::Route;
 use super::socks4;
@@ -11,48 +11,49 @@ use std::os::linux::net::SocketAddrExt;
 use std::task::Poll;
 use tokio::net::{TcpStream, UnixStream};
 
-/// Why there is no connection.
+/// Reason why a connection attempt failed.
 #[derive(Debug)]
 pub enum ConnectError {
-    /// `timeout connect`.
+    /// `timeout connect` expired.
     Timeout,
-    /// The server or the network refused.
+    /// The server refused the connection, or the network reported an error.
     Refused(io::Error),
-    /// The SOCKS4 proxy on the way led nowhere.
+    /// The SOCKS4 handshake failed.
     Proxy(socks4::Failure),
-    /// This machine has no socket, port or descriptor left.
+    /// A local resource such as sockets, ports or file descriptors is exhausted.
     Resource(io::Error),
 }
 
 impl ConnectError {
-    /// Time ran out.
+    /// Returns whether the connection or the SOCKS4 handshake timed out.
     pub fn is_timeout(&self) -> bool {
         matches!(self, Self::Timeout | Self::Proxy(socks4::Failure::TimedOut))
     }
 
-    /// The other end said no.
+    /// Returns whether the server, network or SOCKS4 proxy refused the connection.
     pub fn is_refusal(&self) -> bool {
         matches!(self, Self::Refused(_) | Self::Proxy(_)) && !self.is_timeout()
     }
 }
 
-/// How to connect.
+/// Options for one connection attempt.
 #[derive(Clone, Copy, Debug, Default)]
 struct Manner<'a> {
-    /// What is to be sent first.
+    /// Data to send as soon as the connection is established.
     first: &'a [u8],
-    /// Bytes follow soon, or none ever: either way the server need not hear of the connection by itself.
+    /// Whether to delay the final ACK of the handshake, because data follows soon or never.
     quiet: bool,
-    /// The connection may be over before anything has to be waited for.
+    /// Whether to defer registration with the event loop, because the connection may finish without
+    /// blocking.
     brief: bool,
 }
 
-/// Connects by `route` before the deadline, and sends the start of `first` where that can be
-/// done without waiting: to a server on this machine the connection is there when the call returns, which saves a
-/// round through the event loop. Gives the connection and how many bytes were sent.
+/// Connects along `route` before the deadline and sends as much of `first` as possible without
+/// blocking. A connection to a local server is established immediately, so this saves an event loop
+/// iteration. Returns the connection and the number of bytes sent.
 ///
-/// Done with the runtime's own sockets: Pingora's connector adds digests, a boxed stream and a system call per close
-/// that a clear-text connection per request would pay for.
+/// Uses the runtime's sockets directly, because Pingora's connector adds digests, a boxed stream
+/// and a system call per close, which is costly with one cleartext connection per request.
 pub async fn dial(
     route: &Route<'_>,
     first: &[u8],
@@ -61,12 +62,12 @@ pub async fn dial(
     by(route, Manner { first, quiet: !first.is_empty(), brief: false }, deadline).await
 }
 
-/// [`dial`] for a health check, which may end without having waited: the event loop hears of its connection only if it
-/// has to. `quiet`: bytes follow soon, or none ever, so that a check that wants no more than a connection does not
-/// wake the server at all.
+/// Like [`dial`], for a health check that may finish without blocking: the socket is only
+/// registered with the event loop when needed. Set `quiet` if data follows soon or never. It delays
+/// the final handshake ACK, so a connect-only check does not wake the server.
 ///
 /// # Errors
-/// As [`dial`]'s.
+/// Fails like [`dial`].
 pub async fn dial_briefly(
     route: &Route<'_>,
     first: &[u8],
@@ -83,7 +84,7 @@ async fn by(
 ) -> Result<(Io, usize), ConnectError> {
     match (&route.to, route.via) {
         (ServerAddress::Inet(to), Some(proxy)) => {
-            // Nothing but the question may reach the proxy before it has answered.
+            // Only the SOCKS4 request may be sent before the proxy has replied.
             let manner = Manner { first: b"", quiet: true, ..manner };
             let (mut io, _) = connect(proxy, route, manner, deadline).await?;
             socks4::ask(&mut io, *to, deadline).await.map_err(ConnectError::Proxy)?;
@@ -111,7 +112,7 @@ async fn connect(
                 address.and_then(|address| std::os::unix::net::UnixStream::connect_addr(&address));
             connected.and_then(local).map_err(classify)
         }
-        // In maintenance until its name has an address; this is for those who persist on it.
+        // A server without an address is in maintenance, so only forced persistence gets here.
         ServerAddress::Unresolved(_) | ServerAddress::Reversed => {
             Err(ConnectError::Refused(io::ErrorKind::AddrNotAvailable.into()))
         }
@@ -150,7 +151,7 @@ async fn inet(
     }
 }
 
-/// A connection that stands.
+/// Wraps an established connection.
 fn keep(socket: Socket, manner: Manner<'_>) -> io::Result<Io> {
     if manner.brief {
         return Ok(Io::Lazy(Lazy::dialled(socket.into())));
@@ -158,7 +159,7 @@ fn keep(socket: Socket, manner: Manner<'_>) -> io::Result<Io> {
     TcpStream::from_std(socket.into()).map(Io::Tcp)
 }
 
-/// Asks whether what was begun has led to a connection.
+/// Calls `connect` again to check whether the pending connection is established.
 fn again(socket: &Socket, to: SocketAddr) -> io::Result<usize> {
     match socket.connect(&to.into()) {
         Ok(()) => Ok(0),
@@ -170,10 +171,10 @@ fn again(socket: &Socket, to: SocketAddr) -> io::Result<usize> {
     }
 }
 
-/// Begins to connect; true: the connection is there already.
+/// Starts a non-blocking connect. Returns the socket and whether it is already connected.
 fn start(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<(Socket, bool)> {
     let mut result = attempt(to, route, manner);
-    // Of a range of ports some may be taken.
+    // Some ports of a source port range may be in use.
     for _ in 1..route.from.tries() {
         match &result {
             Err(error) if matches!(error.raw_os_error(), Some(libc::EADDRINUSE | libc::EADDRNOTAVAIL)) => {
@@ -190,19 +191,19 @@ fn attempt(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<
         Socket::new(Domain::for_address(to), Type::STREAM.nonblocking().cloexec(), Some(Protocol::TCP))?;
     socket.set_tcp_nodelay(true)?;
     if manner.quiet {
-        // The handshake's last acknowledgement travels with the request: one packet less, and the server wakes up once
-        // (HAProxy: `option tcp-smart-connect`). Without it nothing is lost.
+        // Piggyback the final handshake ACK on the request, which saves a packet and a server
+        // wake-up (HAProxy's `option tcp-smart-connect`). Failure is harmless.
         let _ = socket.set_tcp_quickack(false);
     }
     if !route.from.is_free() {
         route.from.bind(&socket, to)?;
     }
     if route.user_timeout.is_some() {
-        // A kernel that does not know it has its own patience.
+        // If the option is unsupported, the kernel's default timeout applies.
         let _ = socket.set_tcp_user_timeout(route.user_timeout);
     }
     if route.fast_open && !manner.first.is_empty() {
-        // Without it the handshake goes first, as always.
+        // If Fast Open is unsupported, a regular handshake is used.
         let _ = crate::sys::set_tcp_option(&socket, libc::TCP_FASTOPEN_CONNECT, 1);
     }
     let at_once = match socket.connect(&to.into()) {
@@ -213,13 +214,14 @@ fn attempt(to: SocketAddr, route: &Route<'_>, manner: Manner<'_>) -> io::Result<
     Ok((socket, at_once))
 }
 
-/// A local connect never waits for long: it succeeds, or fails at once with a full backlog.
+/// Wraps a connected Unix socket. Such a connect never blocks for long: it succeeds, or fails
+/// immediately if the backlog is full.
 fn local(stream: std::os::unix::net::UnixStream) -> io::Result<(Io, usize)> {
     stream.set_nonblocking(true)?;
     Ok((Io::Unix(UnixStream::from_std(stream)?), 0))
 }
 
-/// Tells an error of this machine from one of the network or the server.
+/// Classifies an error as local resource exhaustion or as a network or server failure.
 pub fn classify(error: io::Error) -> ConnectError {
     match error.raw_os_error() {
         Some(

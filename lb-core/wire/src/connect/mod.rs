@@ -1,4 +1,4 @@
-//! Fresh connections to servers.
+//! Opening of new connections to servers.
 
 mod dial;
 mod route;

@@ -1,4 +1,4 @@
-//! The way that one connection to a server takes.
+//! Addressing and socket options of one server connection.
 
 use crate::net::ServerAddress;
 use socket2::Socket;
@@ -7,30 +7,30 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::Duration;
 
-/// Where a connection leads, and how it gets there.
+/// Destination, source and transport options of a connection.
 #[derive(Debug)]
 pub struct Route<'a> {
-    /// Where it leads.
+    /// Destination address.
     pub to: ServerAddress,
-    /// Where it comes from.
+    /// Source address settings.
     pub from: Origin<'a>,
-    /// The SOCKS4 proxy that it goes through.
+    /// SOCKS4 proxy to connect through.
     pub via: Option<&'a ServerAddress>,
-    /// The longest time without an acknowledgement.
+    /// Maximum time that sent data may remain unacknowledged (`TCP_USER_TIMEOUT`).
     pub user_timeout: Option<Duration>,
-    /// The first bytes travel with the handshake.
+    /// Whether to use TCP Fast Open.
     pub fast_open: bool,
 }
 
 impl Route<'_> {
-    /// The straight way.
+    /// Creates a direct route to `to` with default options.
     #[inline]
     pub fn straight(to: ServerAddress) -> Self {
         Self { to, from: Origin::default(), via: None, user_timeout: None, fast_open: false }
     }
 }
 
-/// Ports that connections take in turns.
+/// Range of source ports, used round-robin.
 #[derive(Debug)]
 pub struct Ports {
     low: u16,
@@ -38,11 +38,11 @@ pub struct Ports {
     next: AtomicU16,
 }
 
-/// Most ports of a range that one connection tries.
+/// Maximum number of source ports tried for one connection.
 const TRIES: u16 = 1024;
 
 impl Ports {
-    /// The ports from `low` to `high`, both included.
+    /// Creates the inclusive range from `low` to `high`.
     pub fn new(low: u16, high: u16) -> Self {
         Self { low, count: high.saturating_sub(low).saturating_add(1), next: AtomicU16::new(0) }
     }
@@ -52,35 +52,36 @@ impl Ports {
     }
 }
 
-/// Where one connection comes from.
+/// Source address settings of one connection.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Origin<'a> {
-    /// The address of this machine; none: the system chooses.
+    /// Local address to bind. `None` lets the kernel choose.
     pub address: Option<SocketAddr>,
-    /// The ports that connections take in turns.
+    /// Range of source ports, used round-robin.
     pub ports: Option<&'a Ports>,
-    /// The network interface.
+    /// Network interface to bind to.
     pub interface: Option<&'a str>,
-    /// The address of another machine that the connection seems to come from.
+    /// Non-local source address, for transparent proxying.
     pub foreign: Option<SocketAddr>,
 }
 
 impl Origin<'_> {
-    /// Nothing is said: the system chooses.
+    /// Returns whether no source is configured, so that the kernel chooses.
     #[inline]
     pub(super) fn is_free(&self) -> bool {
         self.address.is_none() && self.interface.is_none() && self.foreign.is_none()
     }
 
-    /// How many ports may be tried.
+    /// Returns the number of source ports to try.
     pub(super) fn tries(&self) -> u16 {
         self.ports.map_or(1, |ports| ports.count.min(TRIES))
     }
 
-    /// Binds a socket that is to connect to `to`.
+    /// Binds `socket` to the source for a connection to `to`.
     pub(super) fn bind(&self, socket: &Socket, to: SocketAddr) -> io::Result<()> {
         if let Some(interface) = self.interface {
-            // As in HAProxy the routing table decides where that is not allowed.
+            // As in HAProxy, fall back to the routing table if binding to the device is not
+            // permitted.
             let _ = socket.bind_device(Some(interface.as_bytes()));
         }
         let foreign = self.foreign.filter(|foreign| foreign.is_ipv4() == to.is_ipv4());

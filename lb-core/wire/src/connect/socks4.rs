@@ -1,33 +1,33 @@
-//! Connections through a SOCKS4 proxy (manual 5.2 "socks4"): one question of ours, one answer of eight bytes.
+//! SOCKS4 client handshake (manual 5.2 "socks4"): one CONNECT request and an 8-byte reply.
 
 use crate::net::{Buffer, Deadline, Fail, Io};
 use nix::errno::Errno;
 use std::net::{SocketAddr, SocketAddrV4};
 use std::{fmt, io};
 
-/// The user name that is sent.
+/// User ID sent in the request.
 const USER: &[u8] = b"HAProxy\0";
-/// Version 4, "connect".
+/// Protocol version 4 and the CONNECT command.
 const CONNECT: [u8; 2] = [4, 1];
-/// Bytes of an answer.
+/// Length of a reply in bytes.
 const ANSWER: usize = 8;
-/// What the second byte of an answer says when the connection is there.
+/// Reply code for "request granted".
 const GRANTED: u8 = 90;
 
-/// Why a SOCKS4 proxy led nowhere, in HAProxy's words.
+/// Reason why a SOCKS4 handshake failed. Displayed with HAProxy's wording.
 #[derive(Debug)]
 pub enum Failure {
-    /// The question could not be sent.
+    /// The request could not be sent.
     Write,
-    /// The proxy ended before it had answered.
+    /// The proxy closed the connection before replying.
     Read,
-    /// The proxy broke the connection.
+    /// Reading the reply failed.
     Aborted(io::Error),
-    /// The proxy said no.
+    /// The proxy rejected the request.
     Denied,
-    /// The proxy did not answer in time.
+    /// The proxy did not reply in time.
     TimedOut,
-    /// The protocol knows no such address.
+    /// The destination is not IPv4, which SOCKS4 requires.
     Family,
 }
 
@@ -47,17 +47,18 @@ impl fmt::Display for Failure {
     }
 }
 
-/// What asks for a connection.
+/// Builds the CONNECT request.
 fn question(to: SocketAddrV4) -> Vec<u8> {
     [&CONNECT[..], &to.port().to_be_bytes(), &to.ip().octets(), USER].concat()
 }
 
-/// The answer says that the connection is there. Its first byte should be zero, which HAProxy does not ask for.
+/// Returns whether the reply grants the request. Like HAProxy, does not check that the first byte
+/// is zero.
 fn is_granted(answer: &[u8]) -> bool {
     answer.get(1) == Some(&GRANTED)
 }
 
-/// Has the proxy at the other end connect to `to`; what follows its answer is left for others to read.
+/// Performs the SOCKS4 handshake for `to`. Data after the reply is left unread.
 pub(super) async fn ask(io: &mut Io, to: SocketAddr, deadline: &mut Deadline) -> Result<(), Failure> {
     let SocketAddr::V4(to) = to else { return Err(Failure::Family) };
     io.write_all(&question(to), deadline).await.map_err(|fail| match fail {
@@ -80,7 +81,7 @@ pub(super) async fn ask(io: &mut Io, to: SocketAddr, deadline: &mut Deadline) ->
 mod tests {
     use super::*;
 
-    /// Bytes that haproxy 2.6.12 sent, and answers as it took them.
+    /// Uses a request recorded from HAProxy 2.6.12, and its verdicts on replies.
     #[test]
     fn questions_and_answers_are_haproxys() {
         let to = SocketAddrV4::new([127, 0, 9, 7].into(), 0x8F0F);

@@ -1,10 +1,10 @@
-//! Names of unix sockets that no file has.
+//! Names of Unix sockets in the abstract namespace.
 
-/// Longest name: what an address has room for behind the byte that makes it abstract.
+/// Maximum name length: the size of `sun_path` minus the leading NUL.
 const LENGTH: usize = 107;
 
-/// The name of an `abns@` address as the system is told it: HAProxy fills it up with zeros, and both ends must say the
-/// same.
+/// Returns the name of an `abns@` address as passed to the kernel. It is zero-padded like
+/// HAProxy's, because both ends must use identical bytes.
 pub fn abstract_name(name: &str) -> Vec<u8> {
     let mut bytes = name.as_bytes().to_vec();
     bytes.resize(bytes.len().max(LENGTH), 0);

@@ -1,26 +1,26 @@
-//! Where a server is reached: an address that may wait for its name to resolve.
+//! Server addresses, including those that still await DNS resolution.
 
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
-/// Where a server is reached.
+/// Address of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ServerAddress {
-    /// TCP.
+    /// An IP address and TCP port.
     Inet(SocketAddr),
-    /// A unix socket's path.
+    /// Path of a Unix socket.
     Unix(Arc<str>),
-    /// An abstract unix socket.
+    /// Name of an abstract Unix socket.
     Abstract(Arc<str>),
-    /// The name has no address yet; the port is known.
+    /// A host name that has not been resolved yet, with its port.
     Unresolved(u16),
-    /// Nowhere: it connects to lb itself.
+    /// No address: the server connects to lb (reverse HTTP).
     Reversed,
 }
 
 impl ServerAddress {
-    /// The IP address; none for unix sockets and names without an address.
+    /// Returns the IP address, or `None` for Unix sockets and servers without an address.
     #[inline]
     pub fn ip(&self) -> Option<IpAddr> {
         match self {
@@ -29,7 +29,7 @@ impl ServerAddress {
         }
     }
 
-    /// The port; 0 for unix sockets.
+    /// Returns the port, or 0 for Unix sockets and reverse HTTP servers.
     #[inline]
     pub fn port(&self) -> u16 {
         match self {

@@ -1,8 +1,8 @@
-//! A byte buffer of a fixed size.
+//! A fixed-capacity byte buffer.
 
 use std::ops::Range;
 
-/// Bytes that were read and not yet used, in a buffer that never grows.
+/// Fixed-capacity buffer of bytes that were read but not consumed yet.
 #[derive(Debug)]
 pub struct Buffer {
     bytes: Box<[u8]>,
@@ -11,48 +11,48 @@ pub struct Buffer {
 }
 
 impl Buffer {
-    /// An empty buffer of `size` bytes (at least one).
+    /// Creates an empty buffer of `size` bytes (at least one).
     pub fn new(size: usize) -> Self {
         Self { bytes: vec![0; size.max(1)].into_boxed_slice(), start: 0, end: 0 }
     }
 
-    /// A buffer without any room, which costs nothing.
+    /// Creates a buffer with zero capacity, without allocating.
     #[inline]
     pub fn none() -> Self {
         Self { bytes: Box::default(), start: 0, end: 0 }
     }
 
-    /// The unused bytes.
+    /// Returns the unconsumed bytes.
     #[inline]
     pub fn filled(&self) -> &[u8] {
         &self.bytes[self.start..self.end]
     }
 
-    /// How many unused bytes there are.
+    /// Returns the number of unconsumed bytes.
     #[inline]
     pub fn len(&self) -> usize {
         self.end - self.start
     }
 
-    /// True for no unused bytes.
+    /// Returns whether there are no unconsumed bytes.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.start == self.end
     }
 
-    /// True when nothing more fits.
+    /// Returns whether the buffer has no free space.
     #[inline]
     pub fn is_full(&self) -> bool {
         self.len() == self.bytes.len()
     }
 
-    /// The size.
+    /// Returns the total capacity in bytes.
     #[inline]
     pub fn capacity(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Room for more; unused bytes are moved to the front when the room at the end runs out.
+    /// Returns the free space at the end, first moving the data to the front if there is none.
     #[inline]
     pub fn space(&mut self) -> &mut [u8] {
         if self.start == self.end {
@@ -65,19 +65,19 @@ impl Buffer {
         &mut self.bytes[self.end..]
     }
 
-    /// Says that `n` bytes were written into [`Self::space`].
+    /// Commits `n` bytes that were written into [`Self::space`].
     #[inline]
     pub fn advance(&mut self, n: usize) {
         self.end = (self.end + n).min(self.bytes.len());
     }
 
-    /// Drops the first `n` unused bytes.
+    /// Consumes the first `n` bytes.
     #[inline]
     pub fn consume(&mut self, n: usize) {
         self.start = (self.start + n).min(self.end);
     }
 
-    /// Appends as much of `bytes` as fits and says how much.
+    /// Appends as much of `bytes` as fits and returns that length.
     #[inline]
     pub fn fill(&mut self, bytes: &[u8]) -> usize {
         let space = self.space();
@@ -87,13 +87,14 @@ impl Buffer {
         n
     }
 
-    /// A part of the unused bytes.
+    /// Returns a range of the unconsumed bytes, or an empty slice if it is out of bounds.
     #[inline]
     pub fn slice(&self, range: Range<usize>) -> &[u8] {
         self.filled().get(range).unwrap_or_default()
     }
 
-    /// Moves `n` bytes from offset `from` down to offset `to`, both counted in the unused bytes.
+    /// Moves `n` bytes from offset `from` down to offset `to`, both relative to the unconsumed
+    /// bytes.
     #[inline]
     pub fn join(&mut self, to: usize, from: usize, n: usize) {
         if to != from && n > 0 {
@@ -102,7 +103,7 @@ impl Buffer {
         }
     }
 
-    /// Takes out the bytes between offsets `from` and `to`, by moving up what stands before them.
+    /// Removes the bytes between offsets `from` and `to` by shifting the preceding bytes up.
     #[inline]
     pub fn close_gap(&mut self, from: usize, to: usize) {
         if from < to {
@@ -117,7 +118,7 @@ impl Buffer {
         }
     }
 
-    /// Drops everything.
+    /// Discards all data.
     #[inline]
     pub fn clear(&mut self) {
         self.start = 0;

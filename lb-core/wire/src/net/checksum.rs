@@ -1,11 +1,11 @@
-//! Checksums of bytes.
+//! CRC-32 and CRC-32C checksums.
 
-/// CRC-32 (IEEE 802.3).
+/// Computes the CRC-32 (IEEE 802.3) of `bytes`.
 pub fn crc32(bytes: &[u8]) -> u32 {
     crc(bytes, 0xedb8_8320)
 }
 
-/// CRC-32C (Castagnoli, RFC 3720).
+/// Computes the CRC-32C (Castagnoli, RFC 3720) of `bytes`.
 pub fn crc32c(bytes: &[u8]) -> u32 {
     crc(bytes, 0x82f6_3b78)
 }

@@ -1,4 +1,4 @@
-//! A deadline that costs nothing per request.
+//! A reusable deadline that needs no timer operation per request.
 
 use crate::roll::Mark;
 use std::future::Future;
@@ -7,61 +7,63 @@ use std::task::Context;
 use std::time::{Duration, Instant};
 use tokio::time::Sleep;
 
-/// The moment when the present wait gives up.
+/// Time at which a task's current wait times out.
 ///
-/// Moving it later touches no timer: the one armed timer finds out when it fires early and is armed again. It
-/// belongs to one task, whose waker the timer keeps, so that a poll of a pending deadline is one load.
+/// Postponing it does not touch the timer, which is re-armed if it fires early. A deadline belongs
+/// to one task, whose waker the timer keeps, so polling a pending deadline is a single load.
 #[derive(Debug, Default)]
 pub struct Deadline {
     at: Option<Instant>,
     armed: Option<Instant>,
     registered: bool,
-    /// What gives up when it is ended, whatever the moment.
+    /// Session table entry whose kill also ends the wait, regardless of the time.
     mark: Mark,
-    /// The moment that was found to have passed, and the event loop was asked to look at sockets once more.
+    /// Expired deadline for which the event loop was given one more chance to poll sockets.
     passed: Option<Instant>,
     sleep: Option<Pin<Box<Sleep>>>,
 }
 
 impl Deadline {
-    /// Gives up at `at`; none: never.
+    /// Sets the expiry time. `None` disables the deadline.
     #[inline]
     pub fn set(&mut self, at: Option<Instant>) {
         self.at = at;
     }
 
-    /// Gives up after `timeout` from `now`; none or zero: never, as `timeout ... 0` in the configuration.
+    /// Sets the expiry to `timeout` after `now`. `None` or zero disables it, like `timeout ... 0`
+    /// in the configuration.
     #[inline]
     pub fn after(&mut self, now: Instant, timeout: Option<Duration>) {
         self.at = timeout.filter(|timeout| !timeout.is_zero()).and_then(|timeout| now.checked_add(timeout));
     }
 
-    /// Also gives up, once, when what has this mark is ended from outside.
+    /// Makes the deadline also fire once when the session identified by `mark` is killed.
     #[inline]
     pub fn watch(&mut self, mark: Mark) {
         self.mark = mark;
     }
 
-    /// True once when it was ended from outside, where nothing else is waited for.
+    /// Returns `true` once after the session is killed, without checking the time.
     #[inline]
     pub fn take_cut(&self) -> bool {
         self.mark.take_cut()
     }
 
-    /// The task gave up since it was ended from outside.
+    /// Returns whether the deadline fired because the session was killed.
     #[inline]
     pub fn was_cut(&self) -> bool {
         self.mark.is_ending()
     }
 
-    /// The moment.
+    /// Returns the expiry time, if one is set.
     #[inline]
     pub fn at(&self) -> Option<Instant> {
         self.at
     }
 
-    /// True when it was ended from outside, or when the moment has come and the event loop has looked at all sockets since; else the task is woken then. A
-    /// thread that did not run for a while so finds what came in time before it finds that time is over.
+    /// Returns `true` if the session was killed, or if the deadline has passed and the event loop
+    /// has polled all sockets since. Otherwise schedules a wake-up. A stalled thread therefore
+    /// finds data that arrived in time before it reports a timeout.
     #[inline]
     pub fn poll(&mut self, cx: &mut Context<'_>) -> bool {
         if self.mark.take_cut() {
@@ -97,7 +99,8 @@ impl Deadline {
 }
 
 impl Deadline {
-    /// Has the task woken after the event loop's next look; true when that has just happened, for the timer was found in it.
+    /// Yields so that the event loop polls sockets once more. Returns `true` if the timer fired,
+    /// which means that it just did.
     fn look_again(&mut self, at: Instant, cx: &mut Context<'_>) -> bool {
         self.passed = Some(at);
         if self.armed == Some(at) && self.sleep.as_ref().is_some_and(|sleep| sleep.is_elapsed()) {

@@ -1,22 +1,22 @@
-//! Why a connection became no session, as HAProxy numbers and words it (`fc_err`, `fc_err_str`, `bc_err`).
+//! Connection errors with HAProxy's codes and messages (`fc_err`, `fc_err_str`, `bc_err`).
 
-/// A reason, one of a fixed number.
+/// One of HAProxy's predefined connection errors.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// The number.
+    /// Numeric error code.
     pub code: u8,
-    /// The words, which logs show.
+    /// Error message, as logged.
     pub text: &'static str,
 }
 
 impl Fault {
-    /// HAProxy's name for the number (`fc_err_name`).
+    /// Returns HAProxy's symbolic name for the error code (`fc_err_name`).
     pub fn name(&self) -> &'static str {
         usize::from(self.code).checked_sub(1).and_then(|at| NAMES.get(at)).unwrap_or(&"")
     }
 }
 
-/// The names of the numbers from 1 on.
+/// Symbolic names of the error codes, starting at code 1.
 const NAMES: [&str; 42] = [
     "CONF_FDLIM",
     "PROC_FDLIM",

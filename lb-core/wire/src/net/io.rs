@@ -12,25 +12,25 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, Interest, ReadBuf};
 use tokio::net::{TcpStream, UnixStream};
 
-/// A connection.
+/// A connection over any supported transport.
 #[derive(Debug)]
 pub enum Io {
-    /// TCP in clear text.
+    /// Cleartext TCP.
     Tcp(TcpStream),
-    /// A TCP connection from a client, or for a short errand.
+    /// TCP with deferred event loop registration, for clients and health checks.
     Lazy(Lazy),
-    /// A unix socket.
+    /// A Unix socket.
     Unix(UnixStream),
-    /// TLS over one of these.
+    /// TLS over one of the other transports.
     Tls(Box<Tls>),
 }
 
-/// Why a wait for bytes ended without them.
+/// Error of an I/O operation with a deadline.
 #[derive(Debug)]
 pub enum Fail {
-    /// The deadline came first.
+    /// The deadline expired.
     Timeout,
-    /// The transport failed, a reset included.
+    /// The transport failed or was reset.
     Io(io::Error),
 }
 
@@ -41,7 +41,7 @@ impl From<io::Error> for Fail {
     }
 }
 
-/// Reads once by `read` into the buffer; zero: the peer has ended its side.
+/// Reads once into `buffer` using `read`. Returns 0 at EOF.
 #[inline]
 pub(crate) async fn read_once(
     buffer: &mut Buffer,
@@ -60,7 +60,7 @@ pub(crate) async fn read_once(
     .await
 }
 
-/// Writes all of `bytes` by `write`.
+/// Writes all of `bytes` using `write`.
 #[inline]
 pub(crate) async fn write_whole(
     bytes: &[u8],
@@ -85,8 +85,8 @@ pub(crate) async fn write_whole(
     .await
 }
 
-/// Reads or writes up to `length` bytes by a descriptor, where the event loop has said that it can be done; none: it has not, or it cannot.
-/// The runtime's own way costs a lock and a look at the task's budget.
+/// Reads or writes up to `length` bytes directly on the descriptor. Returns `None` if the socket is
+/// not ready. Avoids the lock and the task budget check of tokio's poll methods.
 #[inline]
 fn at_once(
     stream: &TcpStream,
@@ -95,7 +95,7 @@ fn at_once(
     act: impl FnOnce(RawFd) -> io::Result<usize>,
 ) -> Option<io::Result<usize>> {
     let mut done = None;
-    // The event loop has seen all that came before a short read or write, and says what comes next.
+    // After a short read or write, clear the readiness: the event loop reports the next change.
     let _ = stream.try_io(interest, || match act(stream.as_raw_fd()) {
         Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
             Err(error)
@@ -121,7 +121,7 @@ macro_rules! each {
 }
 
 impl Io {
-    /// Reads into `space`; zero bytes: the peer has ended its side.
+    /// Reads into `space`. Zero bytes means EOF.
     #[inline]
     pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         each!(
@@ -135,8 +135,9 @@ impl Io {
         )
     }
 
-    /// Reads the first bytes of a message, of which the event loop has mostly told before. Not for bodies: the runtime does not count
-    /// such a read in its budget, by which a task that always finds something to read lets others run.
+    /// Reads the first bytes of a message, whose readiness has usually been reported already. Do
+    /// not use for bodies: it bypasses tokio's cooperative budget, so a busy task could starve
+    /// others.
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
@@ -153,7 +154,7 @@ impl Io {
         self.poll_read(cx, space)
     }
 
-    /// Writes some of `bytes`.
+    /// Writes a prefix of `bytes` and returns its length.
     #[inline]
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         if let Self::Tcp(stream) = self
@@ -166,7 +167,7 @@ impl Io {
         each!(self, stream => Pin::new(stream).poll_write(cx, bytes), lazy => lazy.poll_write(cx, bytes))
     }
 
-    /// Writes some of `parts`.
+    /// Performs a vectored write and returns the number of bytes written.
     #[inline]
     pub fn poll_write_vectored(
         &mut self,
@@ -180,13 +181,13 @@ impl Io {
         )
     }
 
-    /// Ready when there may be something to read, an end or an error included.
+    /// Polls for read readiness, which includes EOF and errors.
     #[inline]
     pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         each!(self, stream => stream.poll_read_ready(cx), lazy => lazy.poll_read_ready(cx))
     }
 
-    /// Copies what has arrived without taking it; zero bytes: the peer has ended its side.
+    /// Copies received data without consuming it. Zero bytes means EOF.
     pub fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         match self {
             Self::Lazy(lazy) => return lazy.poll_peek(cx, space),
@@ -205,12 +206,13 @@ impl Io {
         }
     }
 
-    /// Bytes may be moved inside the kernel, which sees of TLS only what is encrypted.
+    /// Returns whether the connection supports splicing. TLS does not, because the kernel only
+    /// handles ciphertext.
     pub fn can_splice(&self) -> bool {
         !matches!(self, Self::Tls(_))
     }
 
-    /// Moves bytes that have arrived into an empty pipe, inside the kernel; zero: the peer has ended its side.
+    /// Splices received data into an empty pipe. Zero bytes means EOF.
     pub fn poll_splice_from(
         &mut self,
         cx: &mut Context<'_>,
@@ -231,7 +233,7 @@ impl Io {
         }
     }
 
-    /// Moves bytes out of a pipe that holds some.
+    /// Splices data from a non-empty pipe to the connection.
     pub fn poll_splice_to(
         &mut self,
         cx: &mut Context<'_>,
@@ -252,7 +254,7 @@ impl Io {
         }
     }
 
-    /// Does something with the descriptor of a stream of the runtime's, which learns of it when it would block.
+    /// Calls `act` with the descriptor, clearing tokio's readiness if it would block.
     fn try_io<T>(
         &self,
         interest: Interest,
@@ -266,7 +268,7 @@ impl Io {
         }
     }
 
-    /// Ends our side for writing.
+    /// Shuts down the write side.
     #[inline]
     pub fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self {
@@ -277,13 +279,13 @@ impl Io {
         }
     }
 
-    /// The descriptor, for socket options.
+    /// Returns the file descriptor, for socket options.
     #[inline]
     pub fn fd(&self) -> BorrowedFd<'_> {
         each!(self, stream => stream.as_fd(), lazy => lazy.fd())
     }
 
-    /// Reads once into the buffer; zero: the peer has ended its side.
+    /// Reads once into `buffer`. Returns 0 at EOF.
     #[inline]
     pub async fn read(&mut self, buffer: &mut Buffer, deadline: &mut Deadline) -> Result<usize, Fail> {
         read_once(buffer, deadline, |cx, space| self.poll_read(cx, space)).await
@@ -295,13 +297,14 @@ impl Io {
         write_whole(bytes, deadline, |cx, bytes| self.poll_write(cx, bytes)).await
     }
 
-    /// Closes a connection on which nothing is owed any more by a reset: no closing handshake, no lingering port.
+    /// Closes a connection with no outstanding data by a reset, avoiding the closing handshake and
+    /// TIME_WAIT.
     pub fn abandon(self) {
         self.reset_on_close();
     }
 
-    /// The same connection, watched by the calling thread's event loop instead of the one that it came from; none where
-    /// that fails, and of a client's.
+    /// Re-registers the connection with the calling thread's event loop. Returns `None` on failure,
+    /// and for lazy and TLS connections.
     pub fn moved_here(self) -> Option<Self> {
         match self {
             Self::Tcp(stream) => stream.into_std().and_then(TcpStream::from_std).map(Self::Tcp).ok(),
@@ -310,10 +313,10 @@ impl Io {
         }
     }
 
-    /// Has the calling thread's event loop watch the connection instead of the one that does.
+    /// Re-registers the connection with the calling thread's event loop, in place.
     ///
     /// # Errors
-    /// That fails, or it is a client's; all is as it was.
+    /// Fails for a lazy connection or if registration fails. The connection is then unchanged.
     pub fn move_here(&mut self) -> io::Result<()> {
         match self {
             Self::Tls(tls) => return tls.move_here(),
@@ -325,10 +328,10 @@ impl Io {
         Ok(())
     }
 
-    /// The connection of a socket that came from elsewhere, watched by the calling thread's event loop.
+    /// Wraps an existing socket and registers it with the calling thread's event loop.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns any error from the system calls.
     pub fn adopt(socket: OwnedFd) -> io::Result<Self> {
         let socket = Socket::from(socket);
         socket.set_nonblocking(true)?;
@@ -341,32 +344,32 @@ impl Io {
         })
     }
 
-    /// This side's address, where it has one.
+    /// Returns the local IP address and port, if there are any.
     #[inline]
     pub fn near(&self) -> Option<SocketAddr> {
         let fd = self.fd();
         socket2::SockRef::from(&fd).local_addr().ok()?.as_socket()
     }
 
-    /// The other side's address, where it has one.
+    /// Returns the peer's IP address and port, if there are any.
     #[inline]
     pub fn far(&self) -> Option<SocketAddr> {
         let fd = self.fd();
         socket2::SockRef::from(&fd).peer_addr().ok()?.as_socket()
     }
 
-    /// Has the coming close be a reset.
+    /// Makes the next close a TCP reset.
     pub fn reset_on_close(&self) {
         if let Self::Tls(tls) = self {
             tls.hush();
         }
         let fd = self.fd();
-        // Without it the close is an orderly one, which costs more and is as right.
+        // On failure the close is graceful, which is slower but still correct.
         let _ = socket2::SockRef::from(&fd).set_linger(Some(std::time::Duration::ZERO));
     }
 
-    /// Has the coming close tell the peer nothing (`silent-drop`): with the right to, the socket is taken out of the
-    /// protocol's hands; without it, what is sent dies at the router number `ttl`.
+    /// Makes the next close invisible to the peer (`silent-drop`). Uses `TCP_REPAIR` if permitted;
+    /// otherwise the reset is sent with `ttl` so that it expires on the way.
     pub fn vanish(&self, ttl: u8) {
         if let Self::Tls(tls) = self {
             tls.hush();
@@ -379,17 +382,17 @@ impl Io {
         }
     }
 
-    /// Acknowledges what has come so far. A peer with Nagle's algorithm holds the rest of its message back until then,
-    /// and the kernel may let it wait 40 ms.
+    /// Sends an immediate TCP ACK. A peer using Nagle's algorithm holds back the rest of its
+    /// message until then, and a delayed ACK can take 40 ms.
     #[inline]
     pub fn acknowledge(&self) {
         if !matches!(self, Self::Unix(_)) {
-            // Without it the message comes later, and whole all the same.
+            // On failure the message is only delayed.
             let _ = socket2::SockRef::from(&self.fd()).set_tcp_quickack(true);
         }
     }
 
-    /// True when an idle connection is as it was left: nothing to read, not ended. Never waits.
+    /// Returns whether an idle connection is still open and has no data to read. Never blocks.
     #[inline]
     pub fn is_quiet(&mut self) -> bool {
         let mut byte = [0_u8; 1];
@@ -397,13 +400,13 @@ impl Io {
             return stream.try_read(&mut byte).is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock);
         }
         let mut cx = Context::from_waker(std::task::Waker::noop());
-        // Outside the runtime's budget, which must not make an ended connection look quiet.
+        // Bypass tokio's budget, whose exhaustion would make a closed connection appear idle.
         let mut probe = tokio::task::unconstrained(poll_fn(|cx| self.poll_read(cx, &mut byte)));
         std::future::Future::poll(Pin::new(&mut probe), &mut cx).is_pending()
     }
 }
 
-// === for what speaks tokio's own traits: sessions of the runtime API, TLS ===
+// === tokio's I/O traits, for runtime API sessions and TLS ===
 
 impl AsyncRead for Io {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {

@@ -1,4 +1,4 @@
-//! A TCP connection that the event loop watches only once it has to.
+//! A TCP connection that is only registered with the event loop once it has to wait.
 
 use crate::sys;
 use nix::sys::socket::MsgFlags;
@@ -10,29 +10,29 @@ use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 use tokio::io::unix::{AsyncFd, AsyncFdReadyGuard};
 
-/// A connection that may be over before anything has to be waited for: the event loop never hears of such a one, which
-/// saves two system calls.
+/// A TCP connection with deferred event loop registration. One that finishes without blocking is
+/// never registered, which saves two system calls.
 ///
-/// The request of a short connection is often there when it is accepted, and its answer fits into the socket's buffer.
-/// A health check of a server on this machine connects, sends and closes in one go.
+/// A short connection's request has often arrived by the time it is accepted, and its response fits
+/// the socket buffer. A health check of a local server connects, sends and closes without waiting.
 #[derive(Debug)]
 pub struct Lazy {
-    /// The entry in the event loop.
+    /// Registration with the event loop, created on first need.
     watch: Option<AsyncFd<Arc<TcpStream>>>,
     socket: Arc<TcpStream>,
-    /// A read may go without the event loop. More would be out of the runtime's budget, by which a task that always
-    /// finds something to read lets others run.
+    /// Whether the single read allowed without the event loop has been used. More would bypass
+    /// tokio's cooperative budget and could starve other tasks.
     has_read: bool,
 }
 
 impl Lazy {
-    /// A client's socket, which does not block and may have brought bytes with it.
+    /// Wraps an accepted non-blocking socket, which may already have data.
     #[inline]
     pub fn accepted(socket: TcpStream) -> Self {
         Self { watch: None, socket: Arc::new(socket), has_read: false }
     }
 
-    /// A socket to a server, which does not block and brings nothing before it was asked.
+    /// Wraps a non-blocking socket to a server, which has no data before a request is sent.
     #[inline]
     pub fn dialled(socket: TcpStream) -> Self {
         Self { has_read: true, ..Self::accepted(socket) }
@@ -49,7 +49,7 @@ impl Lazy {
         })
     }
 
-    /// Does something when there may be something to read; `short`: the result shows that no more is there.
+    /// Calls `act` when the socket is readable. `short` detects a result that drained the socket.
     #[inline]
     fn poll_in<T>(
         &mut self,
@@ -66,7 +66,8 @@ impl Lazy {
         }
     }
 
-    /// Does something when there may be room to write.
+    /// Calls `act` when the socket may be writable. `short` detects a result that filled the
+    /// socket.
     #[inline]
     fn poll_out<T>(
         &mut self,
@@ -92,7 +93,7 @@ impl Lazy {
         }
     }
 
-    /// Reads into `space`; zero bytes: the peer has ended its side.
+    /// Reads into `space`. Zero bytes means EOF.
     #[inline]
     pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if !self.has_read {
@@ -106,7 +107,7 @@ impl Lazy {
         self.poll_in(cx, |mut socket| socket.read(space), |&read| read > 0 && read < length)
     }
 
-    /// See [`super::Io::poll_read_first`].
+    /// Reads the first bytes of a message; see [`super::Io::poll_read_first`].
     #[inline]
     pub fn poll_read_first(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let length = space.len();
@@ -123,13 +124,13 @@ impl Lazy {
         self.poll_read(cx, space)
     }
 
-    /// Writes some of `bytes`.
+    /// Writes a prefix of `bytes` and returns its length.
     #[inline]
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.poll_out(cx, |mut socket| socket.write(bytes), |&wrote| wrote > 0 && wrote < bytes.len())
     }
 
-    /// Writes some of `parts`.
+    /// Performs a vectored write and returns the number of bytes written.
     #[inline]
     pub fn poll_write_vectored(
         &mut self,
@@ -140,7 +141,7 @@ impl Lazy {
         self.poll_out(cx, |mut socket| socket.write_vectored(parts), |&wrote| wrote > 0 && wrote < length)
     }
 
-    /// Ready when there may be something to read, an end or an error included.
+    /// Polls for read readiness, which includes EOF and errors.
     #[inline]
     pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if !self.has_read {
@@ -150,14 +151,14 @@ impl Lazy {
         watch.poll_read_ready(cx).map_ok(drop)
     }
 
-    /// Copies what has arrived without taking it; zero bytes: the peer has ended its side.
+    /// Copies received data without consuming it. Zero bytes means EOF.
     pub fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         let peek =
             |socket: &TcpStream| Ok(nix::sys::socket::recv(socket.as_raw_fd(), space, MsgFlags::MSG_PEEK)?);
         self.poll_in(cx, peek, |_| false)
     }
 
-    /// Moves bytes that have arrived into an empty pipe, inside the kernel; zero: the peer has ended its side.
+    /// Splices received data into an empty pipe. Zero bytes means EOF.
     pub fn poll_splice_from(
         &mut self,
         cx: &mut Context<'_>,
@@ -167,7 +168,7 @@ impl Lazy {
         self.poll_in(cx, |socket| sys::splice(socket.as_fd(), pipe, length), |_| false)
     }
 
-    /// Moves bytes out of a pipe that holds some.
+    /// Splices data from a non-empty pipe to the socket.
     pub fn poll_splice_to(
         &mut self,
         cx: &mut Context<'_>,
@@ -177,33 +178,33 @@ impl Lazy {
         self.poll_out(cx, |socket| sys::splice(pipe, socket.as_fd(), length), |_| false)
     }
 
-    /// Ends our side for writing.
+    /// Shuts down the write side.
     #[inline]
     pub fn shutdown(&self) -> io::Result<()> {
         self.socket.shutdown(Shutdown::Write)
     }
 
-    /// The socket, as long as this has it.
+    /// Returns a weak reference to the socket, valid while this connection exists.
     #[inline]
     pub fn socket(&self) -> Weak<TcpStream> {
         Arc::downgrade(&self.socket)
     }
 
-    /// The descriptor, for socket options.
+    /// Returns the file descriptor, for socket options.
     #[inline]
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }
 }
 
-/// The event loop is to say when it can be done.
+/// Returns whether the operation should be retried once the socket is ready.
 #[inline]
 fn is_for_later(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted)
 }
 
-/// Does something where the event loop has said that it can be done; none: it has not, or it cannot. The way by a task costs a lock and a
-/// look at the task's budget.
+/// Calls `act` if the socket is known to be ready, or returns `None`. Avoids the lock and the task
+/// budget check of tokio's poll methods.
 #[inline]
 fn at_once<T>(
     watch: &AsyncFd<Arc<TcpStream>>,
@@ -212,7 +213,7 @@ fn at_once<T>(
     short: &impl Fn(&T) -> bool,
 ) -> Option<io::Result<T>> {
     let mut done = None;
-    // By `WouldBlock` the event loop learns that nothing is left.
+    // Returning `WouldBlock` clears the readiness.
     let _ = watch.try_io(interest, |socket| match act(socket) {
         Err(error) if is_for_later(&error) => Err(error),
         result => {
@@ -224,8 +225,8 @@ fn at_once<T>(
     done
 }
 
-/// Tells the event loop what an attempt has shown; none: it is to be made again later. After less than was asked for, the
-/// next attempt would be in vain: the event loop has seen everything that came before, and says what comes next.
+/// Updates the readiness from an I/O result, and returns `None` if the operation must be retried. A
+/// short transfer also clears the readiness, since another attempt would block.
 #[inline]
 fn attempt<T>(
     mut guard: AsyncFdReadyGuard<'_, Arc<TcpStream>>,
@@ -248,15 +249,15 @@ fn attempt<T>(
     }
 }
 
-/// A listening socket.
+/// A listening TCP socket registered with the event loop.
 #[derive(Debug)]
 pub struct Acceptor(AsyncFd<TcpListener>);
 
 impl Acceptor {
-    /// A socket that listens and does not block.
+    /// Registers a non-blocking listening socket.
     ///
     /// # Errors
-    /// The event loop does not take it.
+    /// Fails if the socket cannot be registered with the event loop.
     pub fn new(socket: TcpListener) -> io::Result<Self> {
         sys::watch_listener(socket).map(Self)
     }
@@ -272,13 +273,13 @@ impl Acceptor {
         }
     }
 
-    /// The descriptor.
+    /// Returns the listener's file descriptor.
     #[inline]
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.0.get_ref().as_fd()
     }
 
-    /// The socket, out of the event loop.
+    /// Deregisters the socket from the event loop and returns it.
     pub fn into_inner(self) -> TcpListener {
         self.0.into_inner()
     }

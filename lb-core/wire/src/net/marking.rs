@@ -1,25 +1,25 @@
-//! What packets are marked with, for routers and filters.
+//! Packet marks and type of service, for routing and filtering.
 
 use super::Io;
 use socket2::SockRef;
 
-/// Marks that a connection's packets are to get from now on.
+/// Marks to apply to a connection's subsequent packets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Marking {
-    /// The kernel's own mark (`set-fc-mark`), which never leaves the machine.
+    /// Kernel packet mark (`set-fc-mark`), which is local to the host.
     pub mark: Option<u32>,
-    /// The type of service, or traffic class (`set-fc-tos`; RFC 2474).
+    /// IPv4 type of service or IPv6 traffic class (`set-fc-tos`; RFC 2474).
     pub tos: Option<u8>,
 }
 
 impl Marking {
-    /// Something is to be set.
+    /// Returns whether there is any mark to apply.
     #[inline]
     pub fn is_set(self) -> bool {
         self.mark.is_some() || self.tos.is_some()
     }
 
-    /// Has the connection's packets marked. What the system does not allow stays as it is, as in HAProxy.
+    /// Applies the marks to the socket. As in HAProxy, errors are ignored.
     #[inline]
     pub fn apply(self, io: &Io) {
         if self.is_set() {

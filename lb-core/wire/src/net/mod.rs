@@ -1,4 +1,4 @@
-//! Bytes in and out: one stream type over all transports, bounded buffers, lazy deadlines.
+//! Network I/O: one stream type for all transports, fixed-size buffers and lazily armed deadlines.
 
 mod abstract_name;
 mod address;

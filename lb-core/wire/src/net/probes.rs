@@ -1,15 +1,16 @@
-//! Probes on silent connections (`option tcpka`, `option clitcpka`, `option srvtcpka`).
+//! TCP keep-alive (`option tcpka`, `option clitcpka`, `option srvtcpka`).
 
 use super::Io;
 use haproxy_cfg_parser::model::TcpProbes;
 use socket2::{SockRef, TcpKeepalive};
 
-/// Has the system ask now and then whether the other end of a silent connection is still there (RFC 1122, 4.2.3.6).
+/// TCP keep-alive settings, which make the kernel probe the peer of an idle connection (RFC 1122,
+/// 4.2.3.6).
 #[derive(Clone, Debug)]
 pub struct Probes(TcpKeepalive);
 
 impl Probes {
-    /// Probes as a proxy's lines have them; the system's own numbers for what they do not say.
+    /// Creates the settings from a proxy's configuration. Unset values keep the kernel's defaults.
     pub fn new(probes: &TcpProbes) -> Self {
         let mut settings = TcpKeepalive::new();
         if let Some(idle) = probes.idle {
@@ -24,7 +25,8 @@ impl Probes {
         Self(settings)
     }
 
-    /// Has a connection probed. Unix sockets know no probes, and numbers that the system does not take change nothing.
+    /// Enables keep-alive on a connection. Has no effect on Unix sockets, and values that the
+    /// kernel rejects are ignored.
     pub fn apply(&self, io: &Io) {
         let fd = io.fd();
         let socket = SockRef::from(&fd);

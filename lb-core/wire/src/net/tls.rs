@@ -1,4 +1,4 @@
-//! TLS over a connection: plain bytes on this side, records on the socket.
+//! TLS stream layered over another connection.
 
 #[cfg(feature = "aws-lc")]
 mod aws_lc;
@@ -24,44 +24,44 @@ use std::task::{Context, Poll, Waker, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
-/// The most that a record holds.
+/// Maximum plaintext size of a TLS record.
 const RECORD: usize = 16384;
 
 thread_local! {
-    /// Where the parts of a message are joined, so that they leave in one record.
+    /// Scratch buffer that joins the parts of a vectored write into one record.
     static JOINED: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Bytes that a client has sent before its handshake was over (RFC 8446 2.3).
+/// Early data received from a client before the handshake completed (RFC 8446 2.3).
 #[derive(Debug, Default)]
 struct Early {
     bytes: Vec<u8>,
-    /// How many have been read.
+    /// Number of bytes already read.
     read: usize,
-    /// No more will come.
+    /// Whether all early data has been received.
     complete: bool,
 }
 
 /// A TLS session over a connection.
 ///
-/// A write that is pending has its record made already: the same bytes, or more of them, must be offered again. Whoever
-/// writes to an [`Io`] does that anyway, so nobody has to flush.
+/// A pending write has already encrypted its record, so it must be retried with the same bytes,
+/// optionally followed by more. All writers of an [`Io`] do that, so no flush is needed.
 #[derive(Debug)]
 pub struct Tls {
     stream: SslStream<Io>,
-    /// The session holds nothing more that the socket has brought: only what comes next can bring more.
+    /// Whether the TLS library has no buffered input, so that readiness depends only on the socket.
     drained: bool,
-    /// The coming close says nothing to the peer.
+    /// Whether to omit `close_notify` on close.
     silent: AtomicBool,
-    /// Set where early data may come, and as long as some is left.
+    /// Early data state, present while early data may arrive or remains unread.
     early: Option<Box<Early>>,
 }
 
 impl Tls {
-    /// A session that has yet to shake hands, as client or server according to the state of `ssl`.
+    /// Creates a session before its handshake, as client or server according to `ssl`.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if memory allocation fails.
     pub fn new(ssl: Ssl, io: Io) -> Result<Self, ErrorStack> {
         let early = library::takes_early(&ssl).then(Box::default);
         let stream = SslStream::new(ssl, io)?;
@@ -70,8 +70,8 @@ impl Tls {
         Ok(Self { stream, drained: false, silent: true.into(), early })
     }
 
-    /// Goes on with the handshake. Early data is kept until it is over: whoever repeats what a client once sent never gets
-    /// as far.
+    /// Advances the handshake. Early data is held until it completes, which a replay attack cannot
+    /// achieve.
     pub fn poll_handshake(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ssl::Error>> {
         let done = match self.poll_early(cx) {
             Poll::Ready(Ok(())) => library::poll_handshake(Pin::new(&mut self.stream), cx),
@@ -86,7 +86,7 @@ impl Tls {
         done
     }
 
-    /// Takes all early data, whose amount the session limits.
+    /// Buffers all early data, whose size the session limits.
     fn poll_early(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), ssl::Error>> {
         let Some(early) = self.early.as_mut().filter(|early| !early.complete) else {
             return Poll::Ready(Ok(()));
@@ -105,7 +105,8 @@ impl Tls {
         Poll::Ready(Ok(()))
     }
 
-    /// Sends bytes before the handshake, as many as the earlier session allows that goes on; gives how many.
+    /// Sends as much of `bytes` as early data as the resumed session allows, and returns that
+    /// length.
     pub fn poll_write_early(
         &mut self,
         cx: &mut Context<'_>,
@@ -119,12 +120,13 @@ impl Tls {
         library::poll_write_early(Pin::new(&mut self.stream), cx, bytes)
     }
 
-    /// Some early data has not been read yet.
+    /// Returns whether unread early data remains.
     pub fn has_early(&self) -> bool {
         self.early.is_some()
     }
 
-    /// Copies early data; `takes`: it is read with that. None: there is no more.
+    /// Copies early data into `space`, consuming it if `takes` is set. Returns `None` if there is
+    /// none left.
     fn copy_early(&mut self, space: &mut [u8], takes: bool) -> Option<usize> {
         let early = self.early.as_mut()?;
         let rest = early.bytes.get(early.read..).unwrap_or_default();
@@ -139,28 +141,28 @@ impl Tls {
         Some(count)
     }
 
-    /// The session, for what is asked of it.
+    /// Returns the TLS session, for querying its parameters.
     pub fn ssl(&self) -> &SslRef {
         self.stream.ssl()
     }
 
-    /// The connection below.
+    /// Returns the underlying connection.
     pub fn io(&self) -> &Io {
         self.stream.get_ref()
     }
 
-    /// See [`Io::move_here`].
+    /// Moves the connection to the calling thread; see [`Io::move_here`].
     pub(super) fn move_here(&mut self) -> io::Result<()> {
         self.drained = false;
         self.stream.get_mut().move_here()
     }
 
-    /// The descriptor of the connection below.
+    /// Returns the file descriptor of the underlying connection.
     pub fn fd(&self) -> BorrowedFd<'_> {
         self.io().fd()
     }
 
-    /// Reads decrypted bytes into `space`; zero: the peer has ended its side.
+    /// Reads decrypted data into `space`. Zero bytes means EOF.
     pub fn poll_read(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if let Some(count) = self.copy_early(space, true) {
             return Poll::Ready(Ok(count));
@@ -172,7 +174,7 @@ impl Tls {
         Poll::Ready(Ok(buf.filled().len()))
     }
 
-    /// Copies decrypted bytes without taking them.
+    /// Copies decrypted data without consuming it.
     pub fn poll_peek(&mut self, cx: &mut Context<'_>, space: &mut [u8]) -> Poll<io::Result<usize>> {
         if let Some(count) = self.copy_early(space, false) {
             return Poll::Ready(Ok(count));
@@ -185,22 +187,22 @@ impl Tls {
         }
     }
 
-    /// Ready when there may be something to read: in the session, where bytes wait while the socket is silent, or on the
-    /// socket.
+    /// Polls for read readiness, including data buffered in the TLS library.
     pub fn poll_read_ready(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.drained {
             return self.stream.get_mut().poll_read_ready(cx);
         }
-        // The read that follows finds an end or an error again.
+        // The following read reports an EOF or error again.
         self.poll_peek(cx, &mut [0]).map(|_| Ok(()))
     }
 
-    /// Encrypts and writes some of `bytes`.
+    /// Encrypts and writes a prefix of `bytes`.
     pub fn poll_write(&mut self, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.stream).poll_write(cx, bytes)
     }
 
-    /// The same of `parts`, in as few records as a single text would take.
+    /// Encrypts and writes a prefix of `parts`, in as few records as a contiguous buffer would
+    /// need.
     pub fn poll_write_vectored(
         &mut self,
         cx: &mut Context<'_>,
@@ -221,17 +223,17 @@ impl Tls {
         }
     }
 
-    /// Says that nothing more comes, and ends the connection's side below.
+    /// Sends `close_notify` and shuts down the write side of the underlying connection.
     pub fn poll_shutdown(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.hush();
         match Pin::new(&mut self.stream).poll_shutdown(cx) {
-            // No room for that word: the end of the connection has to say it.
+            // No buffer space for `close_notify`, so only shut down the transport.
             Poll::Pending => self.stream.get_mut().poll_shutdown(cx),
             done => done,
         }
     }
 
-    /// Throws away what the peer has sent in clear text, so that it hears an end and no reset.
+    /// Discards raw data pending on the socket, so that the close sends a FIN instead of a reset.
     pub fn drain(&self) {
         let mut bytes = [0; 4096];
         for _ in 0..16 {
@@ -242,18 +244,18 @@ impl Tls {
         }
     }
 
-    /// Has the coming close say nothing.
+    /// Suppresses `close_notify` on close.
     pub fn hush(&self) {
         self.silent.store(true, Relaxed);
     }
 }
 
-/// A session that ends without a word looks cut off to its peer.
+/// Sends `close_notify`, without which the peer would treat the session as truncated.
 impl Drop for Tls {
     fn drop(&mut self) {
         live().tls_now.fetch_sub(1, Relaxed);
         if !*self.silent.get_mut() {
-            // Where there is no room for it the peer has more to read than this, and nobody is left to wait.
+            // Best effort: if the socket buffer is full, no task is left to wait for space.
             let _ = self.poll_shutdown(&mut Context::from_waker(Waker::noop()));
         }
     }

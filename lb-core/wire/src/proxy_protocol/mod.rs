@@ -1,6 +1,6 @@
-//! The PROXY protocol, versions 1 and 2 (HAProxy's `doc/proxy-protocol.txt`): how one proxy tells the next whom it
-//! speaks for; and NetScaler's header that says the same. Pure: bytes to values and back; `receive` alone reads a
-//! connection.
+//! The PROXY protocol, versions 1 and 2 (HAProxy's `doc/proxy-protocol.txt`), and NetScaler's
+//! Client IP header. Both pass the original client's addresses to the next hop. Only `receive`
+//! performs I/O.
 
 mod netscaler;
 mod parse;
@@ -16,57 +16,57 @@ pub use write::{Style, write};
 use crate::net::Fault;
 use std::net::SocketAddr;
 
-/// What a PROXY header says.
+/// Contents of a PROXY header.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Header {
-    /// The client's address and the one that it reached; none: the connection's own addresses hold.
+    /// Original source and destination. `None` means that the connection's own addresses apply.
     pub addresses: Option<(SocketAddr, SocketAddr)>,
-    /// Further values by type, in order.
+    /// TLVs as type and value, in wire order.
     pub tlvs: Vec<(u8, Vec<u8>)>,
 }
 
 impl Header {
-    /// The first value of a type.
+    /// Returns the value of the first TLV of type `kind`.
     pub fn tlv(&self, kind: u8) -> Option<&[u8]> {
         self.tlvs.iter().find(|(found, _)| *found == kind).map(|(_, value)| value.as_slice())
     }
 }
 
-/// Types of further values that HAProxy knows.
+/// TLV types supported by HAProxy.
 pub mod tlv {
-    /// The application protocol.
+    /// Application protocol negotiated by ALPN.
     pub const ALPN: u8 = 0x01;
-    /// The host name that the client asked for.
+    /// Host name requested by the client.
     pub const AUTHORITY: u8 = 0x02;
-    /// A checksum of the header.
+    /// CRC-32C checksum of the header.
     pub const CRC32C: u8 = 0x03;
-    /// An id of the connection.
+    /// Unique ID of the connection.
     pub const UNIQUE_ID: u8 = 0x05;
-    /// TLS details.
+    /// Details of the client's TLS session.
     pub const SSL: u8 = 0x20;
-    /// The name space of the network.
+    /// Name of the network namespace.
     pub const NETNS: u8 = 0x30;
 }
 
-/// What starts a header of version 2.
+/// Signature at the start of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// Bytes of a header of version 2 before its addresses.
+/// Length of a version 2 header before its addresses.
 const FIXED: usize = 16;
 
-/// Which header a connection is to begin with.
+/// Type of header expected at the start of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
-    /// The PROXY protocol's.
+    /// A PROXY protocol header.
     Proxy,
-    /// NetScaler's, which starts with this number.
+    /// A NetScaler Client IP header with this magic number.
     NetScaler(u32),
 }
 
 impl Kind {
-    /// Reads the header at the start of `bytes`, and says how long it is.
+    /// Parses the header at the start of `bytes` and returns it with its length.
     ///
     /// # Errors
-    /// Why there is no header that can be used.
+    /// Returns the reason if the header is missing, incomplete or invalid.
     pub fn parse(self, bytes: &[u8]) -> Result<(Header, usize), Refused> {
         match self {
             Self::Proxy => parse(bytes),
@@ -75,32 +75,32 @@ impl Kind {
     }
 }
 
-/// Why a connection that should begin with a header does not.
+/// Reason why an expected header was not accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The connection ended first.
+    /// The connection closed before any data arrived.
     Closed,
-    /// The connection broke.
+    /// Reading from the connection failed.
     Failed,
-    /// Nothing came in time.
+    /// No data arrived before the timeout.
     TimedOut,
-    /// A part of a header came.
+    /// The header is incomplete.
     Truncated,
-    /// Something else came.
+    /// The data does not start with the expected header.
     NoHeader,
-    /// A header came that contradicts itself.
+    /// The header is malformed.
     Invalid,
-    /// A header came of another protocol than TCP.
+    /// The header describes a protocol other than TCP.
     Unhandled,
 }
 
 impl Refusal {
-    /// The words of HAProxy's log.
+    /// Returns HAProxy's log message for this error.
     pub fn told(self, kind: Kind) -> &'static str {
         self.fault(kind).text
     }
 
-    /// HAProxy's number and words.
+    /// Returns HAProxy's error code and message.
     #[rustfmt::skip]
     pub fn fault(self, kind: Kind) -> &'static Fault {
         match (kind, self) {
@@ -120,7 +120,7 @@ impl Refusal {
         }
     }
 
-    /// Nothing was sent at all (`option dontlognull`).
+    /// Returns whether the client sent no data, for `option dontlognull`.
     pub fn is_silent(self) -> bool {
         matches!(self, Self::Closed | Self::Failed | Self::TimedOut)
     }

@@ -1,25 +1,27 @@
-//! NetScaler's Client IP header (manual 5.1 "accept-netscaler-cip"): a number that both sides know, a length, and a copy of
-//! the client's IP and TCP headers.
+//! NetScaler's Client IP header (manual 5.1 "accept-netscaler-cip"): a magic number, a length, and
+//! a copy of the client's IP and TCP headers.
 
 use super::parse::Refused;
 use super::{Header, Refusal};
 use std::net::{IpAddr, SocketAddr};
 
-/// Bytes before the copied headers: number and length; and in the newer form, which has a type and a shorter length.
+/// Prefix length of the legacy format: magic number and length. The newer format adds a type and a
+/// 16-bit length.
 const OLD: usize = 8;
 const NEW: usize = 12;
-/// Fewest bytes in all that a header over IPv4 is looked for in, and over IPv6.
+/// Minimum input length for an IPv4 header. The IPv6 minimum follows.
 const LEAST_V4: usize = 40;
 const LEAST_V6: usize = 60;
-/// TCP, among protocols of IP.
+/// IP protocol number of TCP.
 const TCP: u8 = 6;
-/// An IPv6 header.
+/// Length of an IPv6 header.
 const IPV6: usize = 40;
 
-/// Reads the header at the start of `bytes`, and says how long it is; it may be longer than `bytes`.
+/// Parses the header at the start of `bytes` and returns it with its length, which may exceed that
+/// of `bytes`.
 ///
 /// # Errors
-/// Why there is no header that can be used.
+/// Returns the reason if the header is missing, incomplete or unsupported.
 pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused> {
     let (truncated, unhandled) = ((Refusal::Truncated, None), (Refusal::Unhandled, None));
     let (Some(number), Some(place @ [form, ..])) = (bytes.first_chunk(), bytes.get(OLD..NEW)) else {
@@ -28,7 +30,7 @@ pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused
     if u32::from_be_bytes(*number) != magic {
         return Err((Refusal::NoHeader, None));
     }
-    // In the older form this byte begins the IP header, version 4 or 6.
+    // In the legacy format this is the first byte of the IP header, with version 4 or 6.
     let (prefix, length) = match form {
         _ if form & 0xD0 == 0x40 => (OLD, bytes.get(4..OLD).unwrap_or_default()),
         0 => (NEW, place.get(2..).unwrap_or_default()),
@@ -56,7 +58,7 @@ pub(super) fn parse(bytes: &[u8], magic: u32) -> Result<(Header, usize), Refused
     Ok((Header { addresses: Some((source, destination)), tlvs: Vec::new() }, prefix + length))
 }
 
-/// What an IP header says: protocol, source, destination, and where the next header is.
+/// Fields of an IP header: protocol, source, destination and header length.
 type Ip = (u8, IpAddr, IpAddr, usize);
 
 fn v4(ip: &[u8]) -> Option<Ip> {
@@ -106,7 +108,7 @@ mod tests {
         [&MAGIC.to_be_bytes()[..], &[0, 0, 0, 52], &kind.to_be_bytes(), &length.to_be_bytes(), ip].concat()
     }
 
-    /// Verdicts and lengths read off haproxy 2.6.12.
+    /// Expected results and lengths were recorded from HAProxy 2.6.12.
     #[test]
     fn headers_are_judged_as_by_haproxy() {
         use Refusal::*;
@@ -123,7 +125,7 @@ mod tests {
             (old(&v4)[..11].to_vec(), Err(Truncated)),
             (old(&v4)[..12].to_vec(), Err(Truncated)),
             (old(&v4)[..39].to_vec(), Err(Truncated)),
-            // More is announced than came, which shows when it is read.
+            // The announced length exceeds the data, which is detected when the header is consumed.
             (old(&v4)[..40].to_vec(), Ok(48)),
             (old(&v6)[..59].to_vec(), Err(Truncated)),
             (old(&v6)[..60].to_vec(), Ok(68)),
@@ -134,7 +136,8 @@ mod tests {
             (old(&ip6(0x70, TCP)), Err(Unhandled)),
             (new(1, 40, &ip4(0x55, TCP, b"")), Err(Unhandled)),
             (old(&ip4(0x46, TCP, b"\0\0\0\0")), Ok(52)),
-            // The ports would lie behind what came; haproxy takes what its memory has there.
+            // The ports would be beyond the received data; HAProxy reads stale buffer contents
+            // there.
             (old(&ip4(0x4F, TCP, b"")), Err(Truncated)),
             (old_of(0, &v4), Ok(8)),
             (old_of(20, &v4), Ok(28)),

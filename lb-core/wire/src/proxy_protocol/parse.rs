@@ -1,27 +1,27 @@
-//! Bytes to a header.
+//! Parser for PROXY protocol headers.
 
 use super::{FIXED, Header, Refusal, SIGNATURE, tlv};
 use crate::net::checksum::crc32c;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
-/// Longest line of version 1, its end included.
+/// Maximum length of a version 1 line, including CRLF.
 const LONGEST_LINE: usize = 108;
-/// Fewest bytes that any header has, of which version 1 is told.
+/// Minimum number of bytes needed to classify a version 1 header.
 const SHORTEST: usize = 9;
-/// Longest authority and unique id.
+/// Maximum length of the authority TLV. The limit for the unique ID follows.
 const LONGEST_AUTHORITY: usize = 255;
 const LONGEST_ID: usize = 128;
 
-/// A refusal, with the addresses where the header gave them before it went wrong.
+/// A header error, with the addresses if they were parsed before it occurred.
 pub type Refused = (Refusal, Option<(SocketAddr, SocketAddr)>);
 
-/// Reads the header at the start of `bytes`, and says how long it is.
+/// Parses the header at the start of `bytes` and returns it with its length.
 ///
-/// As HAProxy does, a header is taken whole from what has arrived: senders write it at once, so that a part of one is
-/// refused and not waited for.
+/// As in HAProxy, the header must be complete. Senders write it in one piece, so a partial header
+/// is rejected instead of awaited.
 ///
 /// # Errors
-/// Why there is no header that can be used.
+/// Returns the reason if the header is missing, incomplete or invalid.
 pub fn parse(bytes: &[u8]) -> Result<(Header, usize), Refused> {
     if let Some(line) = bytes.strip_prefix(b"PROXY ") {
         if bytes.len() < SHORTEST {
@@ -42,7 +42,7 @@ fn version_1(line: &[u8]) -> Result<(Header, usize), Refusal> {
         return Err(Refusal::Unhandled);
     }
     let window = line.get(..line.len().min(LONGEST_LINE)).unwrap_or_default();
-    // A line feed that comes first ends no line, but shows only with the byte behind it.
+    // A bare LF does not end the line, and only counts as invalid once another byte follows it.
     let early = |end: usize| memchr::memchr(b'\n', window).is_some_and(|at| at + 1 < end);
     let Some(end) = memchr::memchr(b'\r', window) else {
         let wrong = early(window.len()) || memchr::memchr(b'\r', line).is_some();
@@ -58,7 +58,7 @@ fn version_1(line: &[u8]) -> Result<(Header, usize), Refusal> {
     Ok((Header { addresses: Some(addresses), tlvs: Vec::new() }, end + 2))
 }
 
-/// `SOURCE DESTINATION PORT PORT`, each by one space.
+/// Parses `SOURCE DESTINATION PORT PORT`, separated by single spaces.
 fn fields(text: &str, v4: bool) -> Option<(SocketAddr, SocketAddr)> {
     let mut words = text.split(' ');
     let mut ip = || {
@@ -89,7 +89,7 @@ fn version_2(bytes: &[u8]) -> Result<(Header, usize), Refused> {
     let Some(body) = rest.get(..length) else { return Err((Refusal::Truncated, None)) };
     let whole = FIXED + length;
     let (addresses, tlvs) = match (command & 0x0F, family) {
-        // LOCAL: the proxy speaks for itself.
+        // LOCAL command: the connection is the proxy's own.
         (0, _) => return Ok((Header::default(), whole)),
         (1, 0x11) => split::<4>(body),
         (1, 0x21) => split::<16>(body),
@@ -109,7 +109,7 @@ fn version_2(bytes: &[u8]) -> Result<(Header, usize), Refused> {
     Ok((Header { addresses: Some(addresses), tlvs: values }, whole))
 }
 
-/// Two addresses of `N` bytes and two ports, and what follows them.
+/// Parses two addresses of `N` bytes and two ports, and returns them with the remaining input.
 fn split<const N: usize>(body: &[u8]) -> Option<((SocketAddr, SocketAddr), &[u8])>
 where
     IpAddr: From<[u8; N]>,
@@ -123,7 +123,7 @@ where
     Some(((source, destination), rest))
 }
 
-/// Values by type and length; none when they do not end where the header does.
+/// Parses the TLVs. Returns `None` if they do not end exactly at the end of the header.
 fn values(bytes: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
     let (mut rest, mut values) = (bytes, Vec::new());
     while !rest.is_empty() {
@@ -135,7 +135,8 @@ fn values(bytes: &[u8]) -> Option<Vec<(u8, Vec<u8>)>> {
     Some(values)
 }
 
-/// The header's checksum, where it has one, is that of the header with zeroes in its place. `at`: where values begin.
+/// Verifies the CRC32C TLV, if present, over the header with that field zeroed. `at` is the offset
+/// of the first TLV.
 fn checksum_holds(header: &[u8], at: usize) -> bool {
     let mut at = at;
     while let Some([kind, high, low]) = header.get(at..at + 3) {
@@ -175,7 +176,7 @@ mod tests {
         bytes
     }
 
-    /// Verdicts read off haproxy 2.6.12.
+    /// Expected results were recorded from HAProxy 2.6.12.
     #[test]
     fn lines_are_judged_as_by_haproxy() {
         use Refusal::*;
@@ -194,7 +195,7 @@ mod tests {
             (b"PROXY T", Some(Truncated)),
             (b"PROX", Some(Truncated)),
             (b"GET / HTTP/1.0\r\n\r\n", Some(NoHeader)),
-            // HAProxy lets the numbers of these two overflow.
+            // HAProxy accepts these two and lets the numbers overflow.
             (b"PROXY TCP4 1.2.3.400 5.6.7.8 1111 2222\r\n", Some(Invalid)),
             (b"PROXY TCP4 1.2.3.4 5.6.7.8 1111 99999\r\n", Some(Invalid)),
         ];

@@ -1,5 +1,5 @@
-//! Reading a header from a connection just accepted (`accept-proxy`, `tcp-request connection expect-proxy`, and those of
-//! NetScaler's).
+//! Reads a PROXY or NetScaler header from a new connection (`accept-proxy`,
+//! `tcp-request connection expect-proxy` and their NetScaler equivalents).
 
 use super::{Header, Kind, Refusal, Refused};
 use crate::net::{Deadline, Io};
@@ -11,10 +11,10 @@ thread_local! {
     static SCRATCH: RefCell<Vec<u8>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Takes the header off the connection, and no byte more. `size` bounds it.
+/// Reads exactly the header from the connection, which may be at most `size` bytes long.
 ///
 /// # Errors
-/// Why there is none.
+/// Returns the reason if no valid header arrives before the deadline.
 pub async fn receive(
     kind: Kind,
     io: &mut Io,
@@ -45,7 +45,7 @@ fn poll(
         Ok(found) => found,
         Err(refused) => return Poll::Ready(Err(refused)),
     };
-    // The header has arrived, so reading it takes no wait; none but this task reads.
+    // The header was just peeked and only this task reads the socket, so the read cannot block.
     let place = scratch.get_mut(..length).unwrap_or_default();
     match io.poll_read(cx, place) {
         Poll::Ready(Ok(read)) if read == length => Poll::Ready(Ok(header)),

@@ -1,10 +1,11 @@
-//! Headers of every kind, good, wrong, cut, too long and binary, with haproxy's verdicts.
+//! Compares the parser with HAProxy's recorded results for valid, invalid, truncated, oversized and
+//! binary headers.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::{Refusal, parse, tlv};
 use std::fmt::Write;
 
-/// What haproxy takes for addresses and ports that are none; lb refuses it.
+/// Headers with invalid addresses or ports that HAProxy accepts but lb rejects.
 const STRICTER: &[&str] = &[
     r"PROXY TCP4  192.0.2.2 1111 2222\r\n",
     r"PROXY TCP4 192.0.2.1  1111 2222\r\n",
@@ -14,7 +15,7 @@ const STRICTER: &[&str] = &[
     r"PROXY TCP4 1..2.3 192.0.2.2 1111 2222\r\n",
 ];
 
-/// The bytes that a text of the record stands for.
+/// Decodes the escapes in a recorded header.
 fn bytes(text: &str) -> Vec<u8> {
     let mut out = Vec::new();
     let mut chars = text.chars();
@@ -43,7 +44,7 @@ fn hex(value: Option<&[u8]>) -> String {
     }
 }
 
-/// The verdict, as the record writes it.
+/// Parses `bytes` and formats the result as in the recording.
 fn verdict(bytes: &[u8]) -> String {
     let port = |port: u16| if port == 0 { "-".to_owned() } else { port.to_string() };
     match parse(bytes) {
@@ -60,7 +61,7 @@ fn verdict(bytes: &[u8]) -> String {
         Ok((header, _)) => match header.addresses {
             None => "ok own".into(),
             Some((source, destination)) => {
-                // Of values that come twice haproxy 2.6 takes the last, and 3.x the first.
+                // For a duplicate TLV, HAProxy 2.6 uses the last and 3.x the first.
                 let last = |kind| {
                     header.tlvs.iter().rev().find(|(found, _)| *found == kind).map(|(_, value)| &**value)
                 };
@@ -86,7 +87,7 @@ fn headers_are_judged_as_by_haproxy() {
     for line in record.lines().filter(|line| !line.starts_with('#')) {
         let (expected, text) = line.split_once('\t').unwrap_or_else(|| panic!("no verdict: {line}"));
         count += 1;
-        // A number that no address has room for is none either.
+        // lb also rejects numbers that overflow an address.
         let stricter = STRICTER.contains(&text) || text.contains("11111111111111111111");
         let expected = if stricter && expected.starts_with("ok") { "invalid" } else { expected };
         let found = verdict(&bytes(text));

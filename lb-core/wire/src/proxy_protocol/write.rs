@@ -1,4 +1,4 @@
-//! A header for a server (`send-proxy` and its like).
+//! Serialises PROXY headers for servers (`send-proxy` and its variants).
 
 use super::{FIXED, SIGNATURE, tlv};
 use crate::net::checksum::crc32c;
@@ -6,23 +6,23 @@ use haproxy_cfg_parser::model::ServerLine;
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 
-/// What a server's line asks to be sent.
+/// PROXY header options of a `server` line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Style {
-    /// 1 or 2.
+    /// Protocol version, 1 or 2.
     pub version: u8,
-    /// `crc32c`.
+    /// Whether to add the checksum TLV (`crc32c`).
     pub crc32c: bool,
-    /// `authority`.
+    /// Whether to add the authority TLV (`authority`).
     pub authority: bool,
-    /// `unique-id`.
+    /// Whether to add the unique ID TLV (`unique-id`).
     pub unique_id: bool,
-    /// `ssl`, or any of the options that imply it.
+    /// Whether to add the SSL TLV (`ssl`, or any option that implies it).
     pub ssl: bool,
 }
 
 impl Style {
-    /// What the line asks for; none: no header.
+    /// Extracts the options from a `server` line. Returns `None` if it sends no header.
     pub fn of(line: &ServerLine) -> Option<Self> {
         let version = line.send_proxy?;
         let has = |name: &str| line.others.iter().any(|(known, _)| *known == name);
@@ -46,8 +46,8 @@ impl Style {
 /// The SSL TLV of a connection without TLS: no client flags and, as in HAProxy, no verification error.
 const NO_TLS: [u8; 5] = [0; 5];
 
-/// Writes the header for a connection of these addresses; none: it speaks for nobody. `value` knows values by type, and
-/// `further` are those that come behind them.
+/// Writes a header for `addresses`, or a LOCAL or UNKNOWN header without them. `value` supplies the
+/// standard TLVs by type, and `further` holds custom TLVs.
 pub fn write<'a>(
     style: Style,
     addresses: Option<(SocketAddr, SocketAddr)>,
@@ -114,7 +114,7 @@ pub fn write<'a>(
     }
 }
 
-/// Version 1.
+/// Writes a version 1 header.
 fn line(addresses: Option<(SocketAddr, SocketAddr)>, out: &mut Vec<u8>) {
     let family = match addresses {
         Some((SocketAddr::V4(_), SocketAddr::V4(_))) => "TCP4",
@@ -122,7 +122,7 @@ fn line(addresses: Option<(SocketAddr, SocketAddr)>, out: &mut Vec<u8>) {
         _ => return out.extend_from_slice(b"PROXY UNKNOWN\r\n"),
     };
     if let Some((source, destination)) = addresses {
-        // Writing into memory does not fail.
+        // Writing to a vector cannot fail.
         let _ = write!(
             out,
             "PROXY {family} {} {} {} {}\r\n",
@@ -134,10 +134,10 @@ fn line(addresses: Option<(SocketAddr, SocketAddr)>, out: &mut Vec<u8>) {
     }
 }
 
-/// Longest value: what every receiver has room for.
+/// Maximum TLV value length, small enough for any receiver. Longer values are truncated.
 const LONGEST: usize = 1024;
 
-/// A value with its type and length.
+/// Appends a TLV.
 fn push(kind: u8, value: &[u8], out: &mut Vec<u8>) {
     let value = value.get(..value.len().min(LONGEST)).unwrap_or_default();
     out.push(kind);
@@ -170,7 +170,7 @@ mod tests {
         out
     }
 
-    /// HAProxy 2.6 knows no values of users' own.
+    /// Custom TLVs cannot be compared with HAProxy 2.6, which lacks them.
     #[test]
     fn further_values_come_last() {
         let v4 = Some((([1, 2, 3, 4], 1111).into(), ([5, 6, 7, 8], 2222).into()));
@@ -184,7 +184,7 @@ mod tests {
         );
     }
 
-    /// Bytes that haproxy 2.6.12 sent.
+    /// Expected bytes were recorded from HAProxy 2.6.12.
     #[test]
     fn headers_are_haproxys() {
         let v4 = Some((([1, 2, 3, 4], 1111).into(), ([5, 6, 7, 8], 2222).into()));

@@ -1,33 +1,35 @@
-//! Early data, of which the crate `openssl` knows nothing with AWS-LC.
+//! Early data functions of AWS-LC that the `openssl` crate does not wrap.
 
 use foreign_types::ForeignTypeRef;
 use openssl::ssl::{Error, SslRef, SslSessionRef};
 
-/// The server has refused early data; [`take_back`] lets the handshake go on.
+/// Returns whether the server rejected early data. [`take_back`] then lets the handshake continue.
 pub(crate) fn is_refused(error: &Error) -> bool {
     error.code().as_raw() == openssl_sys::SSL_ERROR_EARLY_DATA_REJECTED
 }
 
-/// The handshake has come to where early data goes, and is not over.
+/// Returns whether the handshake is in its early data phase.
 pub(crate) fn is_open(session: &SslRef) -> bool {
     // SAFETY: the session is borrowed, and the call only reads a number from it.
     unsafe { openssl_sys::SSL_in_early_data(session.as_ptr()) == 1 }
 }
 
-/// A session that goes on with this one may send early data.
+/// Returns whether resuming the session `earlier` allows early data.
 pub(crate) fn may_follow(earlier: &SslSessionRef) -> bool {
     // SAFETY: the session is borrowed, and the call only reads a number from it.
     unsafe { openssl_sys::SSL_SESSION_early_data_capable(earlier.as_ptr()) == 1 }
 }
 
-/// Has a client offer early data in the hello that it has yet to send.
+/// Enables early data for a client that has not sent its ClientHello yet.
 pub(crate) fn offer(session: &SslRef) {
-    // SAFETY: the session is borrowed from the stream that has it alone, and the call stores a number in it.
+    // SAFETY: the session is borrowed from the stream that exclusively owns it, and the call only
+    // stores a flag.
     unsafe { openssl_sys::SSL_set_early_data_enabled(session.as_ptr(), 1) };
 }
 
-/// Lets a handshake go on that has just failed because of that ([`is_refused`]); after anything else the library ends the process.
+/// Resumes a handshake after early data was rejected ([`is_refused`]). In any other state, AWS-LC
+/// aborts the process.
 pub(crate) fn take_back(session: &SslRef) {
-    // SAFETY: the session is borrowed from the stream that has it alone.
+    // SAFETY: the session is borrowed from the stream that exclusively owns it.
     unsafe { openssl_sys::SSL_reset_early_data_reject(session.as_ptr()) };
 }

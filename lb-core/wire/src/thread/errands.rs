@@ -1,31 +1,33 @@
-//! What traffic threads are asked to do between their tasks, by those who may not touch what is theirs.
+//! Mailboxes that run closures on traffic threads, so that other threads can access their
+//! thread-local state.
 
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 
-/// Something that a thread does for another.
+/// A closure to run on a traffic thread.
 pub type Errand = Box<dyn FnOnce() + Send>;
 
-/// Errands that wait for one thread.
+/// Capacity of each thread's mailbox.
 const WAITING: usize = 64;
 
-/// A thread that does not answer within this time is busy beyond measure.
+/// Time to wait for a thread's reply before treating it as overloaded.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// The way to all traffic threads.
+/// Senders for the mailboxes of all traffic threads.
 #[derive(Clone, Debug, Default)]
 pub struct Errands(Arc<[mpsc::Sender<Errand>]>);
 
 impl Errands {
-    /// The way to so many threads, and where each takes what it is asked.
+    /// Creates mailboxes for `threads` threads and returns the receiver of each.
     pub fn new(threads: usize) -> (Self, Vec<mpsc::Receiver<Errand>>) {
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..threads).map(|_| mpsc::channel(WAITING)).unzip();
         (Self(senders.into()), receivers)
     }
 
-    /// Asks every thread the same; the answers in the threads' order, none of one that gave none in time.
+    /// Runs `question` on every thread. Returns the results in thread order, with `None` for a
+    /// thread that did not reply in time.
     pub fn ask<T: Send + 'static>(
         &self,
         question: impl Fn() -> T + Clone + Send + 'static,
@@ -37,7 +39,7 @@ impl Errands {
                 let (answer, answered) = oneshot::channel();
                 let question = question.clone();
                 let errand = Box::new(move || {
-                    // Nobody waits any more.
+                    // The caller may have stopped waiting.
                     let _ = answer.send(question());
                 });
                 thread.try_send(errand).ok().map(|()| answered)

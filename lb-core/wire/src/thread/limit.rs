@@ -1,57 +1,58 @@
-//! A count with a limit, and those who wait for it to sink.
+//! A counter with a limit, on which tasks can wait for capacity.
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::task::{Context, Poll, Waker};
 
-/// How many there are, and how many there may be.
+/// Concurrency limit: a current count and its maximum.
 #[derive(Debug, Default)]
 pub struct Limit {
     current: AtomicU32,
-    /// 0: no limit.
+    /// Maximum count. 0 means unlimited.
     max: AtomicU32,
     waiting: AtomicBool,
     wakers: Mutex<Vec<Waker>>,
 }
 
 impl Limit {
-    /// A count of zero under `max`; 0: no limit.
+    /// Creates a limit of `max` with a count of zero. 0 means unlimited.
     pub fn new(max: u32) -> Self {
         Self { max: AtomicU32::new(max), ..Self::default() }
     }
 
-    /// How many there are.
+    /// Returns the current count.
     #[inline]
     pub fn current(&self) -> u32 {
         self.current.load(Ordering::Relaxed)
     }
 
-    /// How many there may be; 0: no limit.
+    /// Returns the maximum. 0 means unlimited.
     #[inline]
     pub fn max(&self) -> u32 {
         self.max.load(Ordering::Relaxed)
     }
 
-    /// Changes the limit; those there stay.
+    /// Changes the maximum, without evicting current users.
     pub fn set_max(&self, max: u32) {
         self.max.store(max, Ordering::Relaxed);
         self.wake();
     }
 
-    /// True when no more may come.
+    /// Returns whether the limit is reached.
     #[inline]
     pub fn is_full(&self) -> bool {
         let max = self.max.load(Ordering::Relaxed);
         max != 0 && self.current.load(Ordering::Relaxed) >= max
     }
 
-    /// Counts one more and says how many there are then. Never refuses: ask [`Self::poll_ready`] before.
+    /// Increments the count and returns the new value. Does not enforce the limit, so call
+    /// [`Self::poll_ready`] first.
     #[inline]
     pub fn enter(&self) -> u32 {
         self.current.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    /// Counts one less.
+    /// Decrements the count and wakes any waiting tasks.
     #[inline]
     pub fn leave(&self) {
         self.current.fetch_sub(1, Ordering::SeqCst);
@@ -72,7 +73,7 @@ impl Limit {
         }
     }
 
-    /// Ready when one more may come; else the task is woken then.
+    /// Returns `Ready` if the count is below the limit. Otherwise wakes the task when it may be.
     #[inline]
     pub fn poll_ready(&self, cx: &mut Context<'_>) -> Poll<()> {
         if !self.is_full() {
@@ -84,7 +85,7 @@ impl Limit {
             wakers.push(cx.waker().clone());
         }
         self.waiting.store(true, Ordering::SeqCst);
-        // A user may have left between the look and the flag.
+        // Check again: the count may have dropped before the flag was set.
         if self.current.load(Ordering::SeqCst) < self.max() { Poll::Ready(()) } else { Poll::Pending }
     }
 }

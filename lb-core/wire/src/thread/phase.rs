@@ -1,20 +1,20 @@
-//! What traffic threads are to do, and the tasks that are woken when that changes.
+//! Lifecycle phase of a traffic thread, and the tasks to wake when it changes.
 
 use slab::Slab;
 use std::cell::{Cell, RefCell};
 use std::task::Waker;
 
-/// What the threads are to do.
+/// Lifecycle phase of a traffic thread.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// Carry traffic.
+    /// Accepting and serving connections.
     #[default]
     Running,
-    /// Accept nothing for now; what is there goes on (SIGTTOU).
+    /// Temporarily not accepting; existing connections continue (SIGTTOU).
     Paused,
-    /// Accept nothing more, end idle connections, finish what runs (SIGUSR1).
+    /// Soft stop: no more accepts, idle connections close and active ones finish (SIGUSR1).
     Draining,
-    /// End at once.
+    /// Hard stop: all connections close immediately.
     Stopped,
 }
 
@@ -23,30 +23,31 @@ thread_local! {
     static WAKERS: RefCell<Slab<Waker>> = const { RefCell::new(Slab::new()) };
 }
 
-/// What this thread is to do.
+/// Returns the calling thread's phase.
 #[inline]
 pub fn phase() -> Phase {
     PHASE.get()
 }
 
-/// A task's entry among those that are woken when the phase changes. Dropping it takes the entry out.
+/// Registration of a task to be woken when the phase changes. Dropping it deregisters the task.
 #[derive(Debug)]
 pub struct Woken(usize);
 
 impl Woken {
-    /// For [`wake`].
+    /// Returns the key to pass to [`wake`].
     #[inline]
     pub fn key(&self) -> usize {
         self.0
     }
 }
 
-/// How many tasks of this thread are woken at each change of phase: those of connections, and accepting ones.
+/// Returns the number of tasks on this thread that are registered for phase changes: connections
+/// and acceptors.
 pub fn woken() -> usize {
     WAKERS.with_borrow(Slab::len)
 }
 
-/// Wakes one task.
+/// Wakes the task registered under `key`.
 #[inline]
 pub fn wake(key: usize) {
     WAKERS.with_borrow(|wakers| {
@@ -56,7 +57,7 @@ pub fn wake(key: usize) {
     });
 }
 
-/// Has the calling task woken at every change of phase, for as long as the result lives.
+/// Registers `waker` to be woken on every phase change until the result is dropped.
 #[inline]
 pub fn with_waker(waker: &Waker) -> Woken {
     Woken(WAKERS.with_borrow_mut(|wakers| wakers.insert(waker.clone())))
@@ -71,13 +72,13 @@ impl Drop for Woken {
     }
 }
 
-/// Says what the calling thread is to do, and wakes its tasks.
+/// Sets the calling thread's phase and wakes its registered tasks.
 pub fn set_phase(phase: Phase) {
     PHASE.set(phase);
     wake_all();
 }
 
-/// Wakes all tasks of the calling thread that have an entry.
+/// Wakes all registered tasks of the calling thread.
 pub fn wake_all() {
     WAKERS.with_borrow(|wakers| {
         for (_, waker) in wakers {

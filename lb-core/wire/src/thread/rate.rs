@@ -1,4 +1,4 @@
-//! Events per second.
+//! Per-thread counter of events per second.
 
 use super::Counter;
 
@@ -12,7 +12,8 @@ pub struct Rate {
 }
 
 impl Rate {
-    /// Counts `n` events at `millis` since the start of the process. Owner thread only.
+    /// Counts `n` events at time `millis` since process start. Only the owning thread may call
+    /// this.
     #[inline]
     pub fn add(&self, n: u64, millis: u64) {
         let second = millis / 1000;
@@ -26,7 +27,7 @@ impl Rate {
         self.max.raise(self.current.get());
     }
 
-    /// Events over the last second, as of `millis`.
+    /// Returns the number of events in the second before `millis`.
     #[inline]
     pub fn read(&self, millis: u64) -> u64 {
         let (second, part) = (millis / 1000, millis % 1000);
@@ -38,19 +39,19 @@ impl Rate {
         current + previous * (1000 - part) / 1000
     }
 
-    /// Most events in one second.
+    /// Returns the highest number of events in one second.
     #[inline]
     pub fn max(&self) -> u64 {
         self.max.get()
     }
 
-    /// Begins with `n` events in the second before `millis`.
+    /// Seeds the counter with `n` events in the second before `millis`.
     pub fn preload(&self, n: u64, millis: u64) {
         self.second.set(millis / 1000);
         self.previous.set(n);
     }
 
-    /// Forgets the maximum (`clear counters`).
+    /// Resets the maximum (`clear counters`).
     pub fn clear_max(&self) {
         self.max.set(0);
     }

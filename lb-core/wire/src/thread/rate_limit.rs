@@ -1,4 +1,4 @@
-//! A limit of how many may come per second.
+//! Limit on the number of events per second.
 
 use super::{PerThread, Rate};
 use crate::clock;
@@ -6,35 +6,35 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::time::Duration;
 
-/// How many come per second, and how many may (manual 3.2 "maxconnrate", "maxsessrate").
+/// An event rate and its limit (manual 3.2 "maxconnrate", "maxsessrate").
 #[derive(Debug)]
 pub struct RateLimit {
-    /// What the file says; 0: no limit.
+    /// Limit from the configuration, before runtime changes. 0 means unlimited.
     configured: u32,
     max: AtomicU32,
     rate: Arc<PerThread<Rate>>,
 }
 
 impl RateLimit {
-    /// A count of none under `max` per second; 0: no limit.
+    /// Creates a limit of `max` events per second. 0 means unlimited.
     pub fn new(threads: usize, max: u32) -> Self {
         Self { configured: max, max: AtomicU32::new(max), rate: Arc::new(PerThread::new(threads)) }
     }
 
-    /// What a new file makes of it, which goes on with what was counted.
+    /// Creates the limit for a reloaded configuration, sharing the counters of `previous`.
     pub fn succeed(previous: Option<&Self>, threads: usize, max: u32) -> Self {
         let Some(previous) = previous else { return Self::new(threads, max) };
         Self { configured: max, max: AtomicU32::new(max), rate: Arc::clone(&previous.rate) }
     }
 
-    /// Takes over a limit that a command has set, while the file says the same as before.
+    /// Keeps a limit set through the runtime API if the configured value is unchanged.
     pub fn inherit(&self, previous: &Self) {
         if self.configured == previous.configured {
             self.set_max(previous.max());
         }
     }
 
-    /// How many may come per second; 0: no limit.
+    /// Returns the maximum number of events per second. 0 means unlimited.
     #[inline]
     pub fn max(&self) -> u32 {
         self.max.load(Relaxed)
@@ -45,34 +45,35 @@ impl RateLimit {
         self.max.store(max, Relaxed);
     }
 
-    /// How many came within the last second.
+    /// Returns the number of events within the last second.
     pub fn read(&self) -> u64 {
         self.rate.sum(|rate| rate.read(clock::millis()))
     }
 
-    /// The most that came in one second, or rather the most that a thread saw, of all threads.
+    /// Returns an upper bound on the peak rate: the sum of each thread's maximum.
     pub fn highest(&self) -> u64 {
         self.rate.sum(Rate::max)
     }
 
-    /// Forgets that (`clear counters`).
+    /// Resets the peak rate (`clear counters`).
     pub fn clear_highest(&self) {
         self.rate.iter().for_each(Rate::clear_max);
     }
 
-    /// Counts one more, on the calling thread.
+    /// Counts one event on the calling thread.
     #[inline]
     pub fn count(&self, millis: u64) {
         self.rate.mine().add(1, millis);
     }
 
-    /// How long to wait before one more may come.
+    /// Returns the time to wait before the next event, or `None` if the rate is below the limit.
     #[inline]
     pub fn delay(&self) -> Option<Duration> {
         Self::delay_at(self.max(), || self.read())
     }
 
-    /// How long to wait where `rate` came in the last second and `max` may; 0: no limit.
+    /// Returns the time to wait if `rate` has reached `max` events per second. A `max` of 0 means
+    /// unlimited.
     #[inline]
     pub fn delay_at(max: u32, rate: impl FnOnce() -> u64) -> Option<Duration> {
         (max != 0 && rate() >= u64::from(max)).then(|| Duration::from_millis(u64::from(1000 / max).max(1)))

@@ -1,4 +1,4 @@
-//! Handshakes and early data with AWS-LC; `openssl.rs` has the same names.
+//! Handshakes and early data with AWS-LC. `openssl.rs` provides the same interface.
 
 use crate::net::Io;
 use crate::sys::{early, set_tcp_option};
@@ -8,20 +8,23 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_openssl::SslStream;
 
-/// The most that servers with this library take early, in bytes; the library itself heeds what a server allows.
+/// Maximum early data that AWS-LC servers accept, in bytes. The library itself enforces a server's
+/// lower limit.
 const MOST: u32 = 14336;
 
-/// Whether a session's client may send early data. Which clients may, is known once their hello has come.
+/// Returns whether the session may receive early data. That is assumed for any server until the
+/// ClientHello arrives.
 pub(super) fn takes_early(session: &SslRef) -> bool {
     session.is_server()
 }
 
-/// How many bytes may be sent before the handshake of a session that goes on with an earlier one.
+/// Returns how many bytes of early data may be sent when resuming a session.
 pub(super) fn most_early(session: &SslRef) -> u32 {
     if session.session().is_some_and(early::may_follow) { MOST } else { 0 }
 }
 
-/// Goes on with the handshake to its end: the library calls it done as soon as early data may go.
+/// Drives the handshake to its real end, because AWS-LC reports success as soon as early data is
+/// possible.
 pub(super) fn poll_handshake(
     mut stream: Pin<&mut SslStream<Io>>,
     cx: &mut Context<'_>,
@@ -43,14 +46,14 @@ pub(super) fn poll_handshake(
     }
 }
 
-/// Has the kernel acknowledge the end of the handshake at once. The library keeps tickets back until something is written, and a client
-/// that sends small pieces only after an answer to the last would wait 40 ms with its request.
+/// Sends an immediate ACK for the end of the handshake. AWS-LC defers session tickets until the
+/// first write, so a client using Nagle's algorithm would delay its request by 40 ms.
 fn acknowledge(io: &Io) {
-    // Sockets that are not of TCP refuse it, and need none.
+    // Non-TCP sockets reject the option and do not need it.
     let _ = set_tcp_option(&io.fd(), libc::TCP_QUICKACK, 1);
 }
 
-/// Reads early data; 0: no more will come.
+/// Reads early data. Returns 0 when there is no more.
 pub(super) fn poll_read_early(
     mut stream: Pin<&mut SslStream<Io>>,
     cx: &mut Context<'_>,
@@ -62,18 +65,19 @@ pub(super) fn poll_read_early(
     if !early::is_open(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
-    // A look goes on with the handshake behind early data, and may find what comes after it: that stays where it is.
+    // Peek first: this may complete the handshake and find regular data, which must stay unread.
     let seen = stream.as_mut().poll_peek(cx, space);
     if matches!(seen, Poll::Ready(Ok(_)) | Poll::Pending) && !early::is_open(stream.ssl()) {
         return Poll::Ready(Ok(0));
     }
-    // What a look has found, a read finds again.
+    // The read returns the data that was just peeked.
     let mut found = ReadBuf::new(&mut space[..ready!(seen)?]);
     let _ = stream.poll_read(cx, &mut found);
     Poll::Ready(Ok(found.filled().len()))
 }
 
-/// Offers early data, and sends it where the handshake comes to that; what fails here, fails the handshake again.
+/// Offers early data and sends it if the handshake permits. A write error is reported later by the
+/// handshake.
 pub(super) fn poll_write_early(
     mut stream: Pin<&mut SslStream<Io>>,
     cx: &mut Context<'_>,

@@ -1,4 +1,4 @@
-//! Handshakes and early data with OpenSSL; `aws_lc.rs` has the same names.
+//! Handshakes and early data with OpenSSL. `aws_lc.rs` provides the same interface.
 
 use crate::net::Io;
 use openssl::ssl::{self, SslRef, SslSessionRef};
@@ -6,12 +6,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use tokio_openssl::SslStream;
 
-/// Whether a session's client may send early data.
+/// Returns whether the session may receive early data.
 pub(super) fn takes_early(session: &SslRef) -> bool {
     session.max_early_data() > 0
 }
 
-/// How many bytes may be sent before the handshake of a session that goes on with an earlier one.
+/// Returns how many bytes of early data may be sent when resuming a session.
 pub(super) fn most_early(session: &SslRef) -> u32 {
     session.session().map_or(0, SslSessionRef::max_early_data)
 }
@@ -23,7 +23,7 @@ pub(super) fn poll_handshake(
     stream.poll_do_handshake(cx)
 }
 
-/// Reads early data; 0: no more will come.
+/// Reads early data. Returns 0 when there is no more.
 pub(super) fn poll_read_early(
     stream: Pin<&mut SslStream<Io>>,
     cx: &mut Context<'_>,
