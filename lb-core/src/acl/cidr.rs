@@ -3,7 +3,7 @@
 use super::ranges::Ranges;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, ToSocketAddrs};
 
-/// IPv4 and IPv6 networks as ranges.
+/// Set of IPv4 and IPv6 networks, stored as address ranges.
 #[derive(Clone, Debug)]
 pub struct Networks {
     v4: Ranges<u32>,
@@ -11,7 +11,8 @@ pub struct Networks {
 }
 
 impl Networks {
-    /// Reads patterns: an address, `address/bits`, `address/mask`, and host names when `resolve`.
+    /// Parses patterns of the form `address`, `address/bits` or `address/mask`. Also accepts host
+    /// names if `resolve` is set.
     pub fn parse(patterns: &[&str], resolve: bool) -> Result<Self, String> {
         let (mut v4, mut v6) = (Vec::new(), Vec::new());
         for pattern in patterns {
@@ -32,8 +33,11 @@ impl Networks {
         Ok(Self { v4: Ranges::new(v4), v6: Ranges::new(v6) })
     }
 
-    /// True when a network holds the address. An IPv4 address is also looked for in its mapped form among IPv6
-    /// networks; an IPv6 one that carries an IPv4 address (mapped, compatible, 6to4) also as that.
+    /// Returns whether any network contains the address.
+    ///
+    /// An IPv4 address is also matched in its mapped form against the IPv6 networks. An IPv6
+    /// address that embeds an IPv4 address (mapped, compatible or 6to4) is also matched against the
+    /// IPv4 networks.
     #[inline]
     pub fn contains(&self, address: IpAddr) -> bool {
         match address {
@@ -49,7 +53,7 @@ impl Networks {
     }
 }
 
-/// The IPv4 address within an IPv6 one.
+/// Returns the IPv4 address embedded in a mapped, compatible or 6to4 IPv6 address.
 pub(crate) fn carried(address: Ipv6Addr) -> Option<Ipv4Addr> {
     if let [0x2002, high, low, ..] = address.segments() {
         return Some(Ipv4Addr::from(u32::from(high) << 16 | u32::from(low)));
@@ -95,7 +99,8 @@ fn mask128(bits: u32) -> Option<u128> {
     (bits <= 128).then(|| u128::MAX.checked_shl(128 - bits).unwrap_or(0))
 }
 
-/// Four numbers, or fewer, of which the last fills the rest (`10.1` is 10.0.0.1, `10` is 0.0.0.10), as inet_aton(3) reads them.
+/// Parses an IPv4 address like `inet_aton(3)`: with fewer than four numbers, the last fills the
+/// remaining bytes (`10.1` is 10.0.0.1, `10` is 0.0.0.10).
 fn ipv4(text: &str) -> Option<Ipv4Addr> {
     if let Ok(address) = text.parse() {
         return Some(address);
@@ -125,7 +130,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Read off haproxy 2.6.12.
+    /// The expected results were recorded from HAProxy 2.6.12.
     #[test]
     fn families_meet_as_in_haproxy() {
         for (pattern, address, holds) in [

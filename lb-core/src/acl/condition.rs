@@ -1,4 +1,4 @@
-//! A condition after `if` or `unless`.
+//! Rule conditions, introduced by `if` or `unless`.
 
 use super::predefined;
 use super::test::Acl;
@@ -11,13 +11,13 @@ use std::sync::Arc;
 /// A compiled condition.
 #[derive(Debug)]
 pub struct Condition {
-    /// The result when one of the alternatives holds: false for `unless`.
+    /// Result of the condition when an alternative matches: true for `if`, false for `unless`.
     wanted: bool,
-    /// Alternatives, each a list of terms that must all hold.
+    /// Alternatives (OR), each a list of terms that must all match (AND).
     any_of: Box<[Box<[Term]>]>,
 }
 
-/// A named ACL's lines are alternatives.
+/// An optionally negated ACL. A named ACL matches if any of its `acl` lines does.
 #[derive(Debug)]
 struct Term {
     negated: bool,
@@ -25,7 +25,8 @@ struct Term {
 }
 
 impl Condition {
-    /// Compiles a condition for a place; on errors, records them and gives none.
+    /// Compiles a condition for evaluation at `place`. On failure, records the errors in `context`
+    /// and returns `None`.
     pub fn compile(condition: &model::Condition, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let mut any_of = Vec::with_capacity(condition.any_of.len());
         for terms in &condition.any_of {
@@ -36,7 +37,7 @@ impl Condition {
         Some(Self { wanted: !condition.unless, any_of: any_of.into() })
     }
 
-    /// True when the rule that it guards applies.
+    /// Returns whether the condition is true, so that its rule applies.
     #[inline]
     pub fn holds(&self, exchange: &Exchange) -> bool {
         self.any_of.iter().any(|terms| terms.iter().all(|term| term.holds(exchange))) == self.wanted
@@ -44,8 +45,8 @@ impl Condition {
 }
 
 impl Condition {
-    /// Tests of which one must hold for the condition to hold, and before which nothing is evaluated that changes something.
-    /// None where there are no such tests.
+    /// Returns indexable ACLs of which at least one must match for the condition to be true, and
+    /// which no side effect precedes. Returns `None` if there is no such set.
     pub(super) fn decisive(&self) -> Option<Vec<&Arc<Acl>>> {
         let mut tests = Vec::new();
         for terms in self.any_of.iter().filter(|_| self.wanted) {
@@ -58,14 +59,14 @@ impl Condition {
     }
 }
 
-/// What is known of a condition while more bytes may come.
+/// Result of evaluating a condition on possibly incomplete data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
-    /// The condition does not hold.
+    /// The condition is false.
     Fails,
-    /// More bytes may decide.
+    /// The result depends on data that has not arrived yet.
     Open,
-    /// The condition holds.
+    /// The condition is true.
     Holds,
 }
 
@@ -80,7 +81,8 @@ impl Outcome {
 }
 
 impl Condition {
-    /// As [`Self::holds`] on bytes of which more may come: what they decide stays open until they are there.
+    /// Evaluates the condition like [`Self::holds`], but stays undecided if the result depends on
+    /// data that may still arrive.
     pub fn test(&self, exchange: &Exchange) -> Outcome {
         let all = |terms: &[Term]| {
             let mut least = Outcome::Holds;
@@ -140,7 +142,8 @@ impl Term {
     }
 }
 
-/// The lines of an ACL of the section, else a predefined one. A name that is used again is not compiled again.
+/// Compiles the section's `acl` lines of that name, or else the predefined ACL. Results are cached
+/// by name and place.
 fn named(
     name: &str,
     condition: &model::Condition,

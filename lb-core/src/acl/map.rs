@@ -7,17 +7,17 @@ use haproxy_cfg_parser::raw;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// Keys of one matcher with their values. A copy costs nothing; changing one leaves the others alone.
+/// A map from patterns of one match method to values. Clones are cheap and copy-on-write.
 #[derive(Clone, Debug)]
 pub struct Map {
     index: Index<Value>,
-    /// Values are built from groups of the key, an expression.
+    /// Whether values are templates filled with the capture groups of the key's regex (`regm`).
     composed: bool,
-    /// The number of the last key that was inserted.
+    /// ID of the most recently inserted key.
     last: u64,
 }
 
-/// A value as expressions read it.
+/// A map value, converted to the output type.
 #[derive(Clone, Debug)]
 enum Value {
     Text(Arc<[u8]>),
@@ -46,26 +46,27 @@ impl From<Sample<'_>> for Value {
 }
 
 impl Map {
-    /// An empty map for a matcher: `str`, `beg`, `end`, `sub`, `dir`, `dom`, `reg`, `regm`, `int` or `ip`.
+    /// Creates an empty map for a match method: `str`, `beg`, `end`, `sub`, `dir`, `dom`, `reg`,
+    /// `regm`, `int` or `ip`.
     ///
     /// # Errors
-    /// There are no maps of that matcher.
+    /// Fails if the match method does not support maps.
     pub fn new(matcher: &str) -> Result<Self, String> {
         let index = Index::new(matcher, false);
         let index = index.ok_or_else(|| format!("matching method '{matcher}' is not supported yet"))?;
         Ok(Self { index, composed: matcher == "regm", last: 0 })
     }
 
-    /// Adds a key behind the others.
+    /// Appends a key and its value.
     ///
     /// # Errors
-    /// The text is no key for the matcher.
+    /// Fails if the key is not a valid pattern for the match method.
     pub fn insert(&mut self, key: &[u8], value: Sample<'static>) -> Result<(), String> {
         self.last += 1;
         self.index.put(&raw::text(key).into(), self.last, value.into())
     }
 
-    /// Adds an entry of a list, or gives it another value.
+    /// Inserts a pattern list entry, or updates its value.
     pub(super) fn put(&mut self, entry: &Entry, output: Type) -> Result<(), String> {
         let value = match (&entry.value, output) {
             (Some(text), Type::Str) => Value::Text(index::bytes(text)),
@@ -74,15 +75,15 @@ impl Map {
         self.index.put(&entry.key, entry.id, value)
     }
 
-    /// Removes an entry of a list.
+    /// Removes a pattern list entry from the map.
     pub(super) fn remove(&mut self, entry: &Entry) {
         self.index.remove(&entry.key, entry.id);
     }
 
-    /// A value as expressions of that type read it.
+    /// Parses a map value as the given output type.
     ///
     /// # Errors
-    /// The text is none of that type.
+    /// Fails if the text is not a valid value of that type.
     pub fn read(text: &[u8], output: Type) -> Result<Sample<'static>, String> {
         let shown = || String::from_utf8_lossy(text).into_owned();
         match output {
@@ -97,7 +98,7 @@ impl Map {
         }
     }
 
-    /// The value of the key that matches.
+    /// Returns the value of the key that matches the sample.
     #[inline]
     pub fn find<'a>(&'a self, sample: &Sample<'a>) -> Option<Sample<'a>> {
         if !self.composed {
@@ -110,7 +111,7 @@ impl Map {
         composed.map(Sample::owned)
     }
 
-    /// The number of the entry whose key matches.
+    /// Returns the ID of the entry whose key matches the sample.
     pub(super) fn entry(&self, sample: &Sample<'_>) -> Option<u64> {
         self.index.find(sample).map(|(id, _)| id)
     }

@@ -1,4 +1,5 @@
-//! Matchers (manual 7.1.2 to 7.1.6): patterns in the structure that suits them.
+//! ACL match methods (HAProxy manual 7.1.2 to 7.1.6), each with a data structure suited to its
+//! patterns.
 
 use super::cidr::Networks;
 use super::index::Index;
@@ -10,21 +11,22 @@ use crate::sample::{Sample, Type};
 use haproxy_cfg_parser::raw;
 use std::borrow::Cow;
 
-/// Flags of an ACL line that change how patterns are read.
+/// Flags of an `acl` line that affect how patterns are parsed.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
-    /// `-i`.
+    /// Whether matching is case-insensitive (`-i`).
     pub ignore_case: bool,
-    /// Host names among addresses are looked up; off with `-n`.
+    /// Whether host names in address patterns are resolved. Cleared by `-n`.
     pub resolve: bool,
 }
 
-/// The matcher of `req.ssl_ver`: integer patterns written as `major.minor`. `-m` cannot name it.
+/// Match method of `req.ssl_ver`: integer patterns written as `major.minor`. Not selectable with
+/// `-m`.
 pub(super) const DOTTED: &str = "dotted";
 
-/// A matcher's name and how it is built.
+/// Name and constructor of a match method.
 pub(super) struct Row {
-    /// As after `-m`.
+    /// Name as written after `-m`.
     pub(super) name: &'static str,
     build: fn(&[&str], Options) -> Result<Matcher, String>,
 }
@@ -87,40 +89,42 @@ pub(super) const ROWS: &[Row] = &[
 /// A compiled set of patterns.
 #[derive(Debug)]
 pub enum Matcher {
-    /// `found`: any value.
+    /// `-m found`: matches any value.
     Found,
-    /// `bool`: a value that is not zero.
+    /// `-m bool`: matches a non-zero value.
     Bool,
-    /// `int`.
+    /// `-m int`: matches integer ranges.
     Int(Ranges<i64>),
-    /// `len`: the length of a string.
+    /// `-m len`: matches the length of a string.
     Length(Ranges<i64>),
-    /// `ip`.
+    /// `-m ip`: matches addresses and networks.
     Ip(Networks),
-    /// `bin`.
+    /// `-m bin`: matches exact byte sequences.
     Bytes(Exact),
-    /// `str`.
+    /// `-m str`: matches exact strings.
     Exact(Exact),
-    /// `beg`.
+    /// `-m beg`: matches prefixes.
     Prefix(Prefixes),
-    /// `end`, over reversed text.
+    /// `-m end`: matches suffixes, as prefixes of the reversed text.
     Suffix(Prefixes),
-    /// `sub`.
+    /// `-m sub`: matches substrings.
     Substring(Box<Substrings>),
-    /// `dir`, `dom`.
+    /// `-m dir` and `-m dom`: match delimited parts of a path or domain.
     Words(Words),
-    /// `reg`.
+    /// `-m reg`: matches regular expressions.
     Regex(Vec<Pattern>),
-    /// `auth`, of `http_auth_group`: groups of the user, not the sample.
+    /// Matches the authenticated user's groups instead of the sample (`http_auth_group`).
     Group(Exact),
-    /// Many patterns of `str`, `beg`, `end`, `sub`, `dir`, `dom`, `ip` or `reg`, which change one by one.
+    /// A large, incrementally updated index of `str`, `beg`, `end`, `sub`, `dir`, `dom`, `ip` or
+    /// `reg` patterns.
     Many(Index<()>),
-    /// `method`: tokens; `-i` has no effect on the known ones.
+    /// Matches HTTP method names. `-i` has no effect on the standard methods.
     Method(Vec<Box<[u8]>>, bool),
 }
 
 impl Matcher {
-    /// Compiles patterns for a matcher by name; the error says which pattern is wrong and why.
+    /// Compiles patterns for the named match method. The error names the invalid pattern and the
+    /// cause.
     pub fn compile(name: &str, patterns: &[&str], options: Options) -> Result<Self, String> {
         if name == DOTTED {
             return Ok(Self::Int(parse_versions(patterns)?));
@@ -130,7 +134,7 @@ impl Matcher {
         (row.build)(patterns, options)
     }
 
-    /// True when the sample matches one of the patterns.
+    /// Returns whether the sample matches any pattern.
     #[inline]
     pub fn matches(&self, sample: Sample<'_>) -> bool {
         match self {

@@ -1,7 +1,8 @@
-//! Conditions over samples (manual 7.1, 7.2).
+//! ACLs and conditions (HAProxy manual 7.1, 7.2).
 //!
-//! A condition is compiled once: every ACL becomes an expression and a set of patterns in the structure that suits
-//! them, so that testing one value costs about the same for one pattern and for thousands.
+//! A condition is compiled once. Each ACL becomes a sample expression and a pattern set in a data
+//! structure suited to its match method, so testing a value costs about the same for one pattern as
+//! for thousands.
 
 mod cidr;
 mod condition;
@@ -33,7 +34,7 @@ pub use test::Acl;
 pub use versions::{Entry, Versions};
 pub use view::{AclView, MapView};
 
-/// True when the matcher (`-m NAME`) or flag has a behaviour here.
+/// Returns whether the match method (`-m NAME`) or ACL flag is implemented.
 pub fn supports(name: &str) -> bool {
     matcher::ROWS.iter().any(|row| row.name == name)
         || matches!(name, "-i" | "-f" | "-m" | "-n" | "-M" | "-u" | "--" | "-F")

@@ -1,7 +1,7 @@
-//! Regular expressions as configurations write them: PCRE syntax, over bytes.
+//! Regular expressions in PCRE syntax, matched against bytes.
 //!
-//! Most run on the `regex` crate, whose time is linear in the text. Those that need look-around, back-references or
-//! atomic groups run on `fancy-regex`, which gives up (no match) instead of running for long.
+//! Most run on the `regex` crate, in linear time. Those that need look-around, back-references or
+//! atomic groups run on `fancy-regex`, which reports no match once it exceeds a backtracking limit.
 
 use haproxy_cfg_parser::raw;
 use regex_syntax::ParserBuilder;
@@ -18,11 +18,11 @@ enum Engine {
     Backtracking(Box<fancy_regex::Regex>),
 }
 
-/// How many steps back a backtracking match may take.
+/// Maximum number of backtracking steps per match.
 const STEPS: usize = 1_000_000;
 
-/// The syntax of an expression, read without compiling it, which is much faster. None where the text is wrong or needs backtracking, which
-/// [`Pattern::new`] tells apart.
+/// Parses a regex without compiling it, which is much faster. Returns `None` if it is invalid or
+/// needs backtracking; [`Pattern::new`] distinguishes the two cases.
 pub(super) fn parse(text: &str, ignore_case: bool) -> Option<Hir> {
     let text = &as_escapes(text);
     let parser = &mut ParserBuilder::new();
@@ -30,7 +30,7 @@ pub(super) fn parse(text: &str, ignore_case: bool) -> Option<Hir> {
 }
 
 impl Pattern {
-    /// Compiles an expression; the error says what is wrong with it.
+    /// Compiles a regex. The error describes why it is invalid.
     pub fn new(text: &str, ignore_case: bool) -> Result<Self, String> {
         let text = &as_escapes(text);
         let syntax = translate(text);
@@ -52,7 +52,7 @@ impl Pattern {
         }
     }
 
-    /// True when it matches somewhere in the text.
+    /// Returns whether the regex matches anywhere in the text.
     #[inline]
     pub fn is_match(&self, text: &[u8]) -> bool {
         match &self.0 {
@@ -61,8 +61,9 @@ impl Pattern {
         }
     }
 
-    /// Replaces the first match, or all, by `with`, in which `\0` to `\9` are groups and other escapes are the
-    /// character. None when nothing matches.
+    /// Replaces the first match, or all matches, with `with`, in which `\0` to `\9` refer to
+    /// capture groups and other escapes yield the escaped character. Returns `None` if nothing
+    /// matches.
     pub fn replace(&self, text: &[u8], with: &[u8], all: bool) -> Option<Vec<u8>> {
         let mut out = Vec::with_capacity(text.len() + with.len());
         let mut from = 0;
@@ -73,7 +74,7 @@ impl Pattern {
             out.extend_from_slice(text.get(from..first)?);
             expand(with, text, &groups, &mut out);
             from = last;
-            // An empty match moves on by one byte.
+            // Advance by one byte after an empty match.
             start = if last == first { last + 1 } else { last };
             if !all {
                 break;
@@ -86,7 +87,8 @@ impl Pattern {
         Some(out)
     }
 
-    /// Builds a text from the groups of the first match (`\1`); none when nothing matches.
+    /// Expands the template `with` using the capture groups (`\1`) of the first match. Returns
+    /// `None` if nothing matches.
     pub fn compose(&self, text: &[u8], with: &[u8]) -> Option<Vec<u8>> {
         let groups = self.captures(text, 0)?;
         let mut out = Vec::with_capacity(text.len() + with.len());
@@ -94,7 +96,8 @@ impl Pattern {
         Some(out)
     }
 
-    /// Start and end of the groups of the first match from `start` on; the whole match first.
+    /// Returns the byte range of each capture group of the first match at or after `start`. Group 0
+    /// is the whole match.
     fn captures(&self, text: &[u8], start: usize) -> Option<Vec<Option<(usize, usize)>>> {
         match &self.0 {
             Engine::Linear(regex) => {
@@ -102,7 +105,7 @@ impl Pattern {
                 Some(groups.iter().map(|group| group.map(|group| (group.start(), group.end()))).collect())
             }
             Engine::Backtracking(regex) => {
-                // Offsets are those of the bytes, so text that is not UTF-8 does not match.
+                // Lossy conversion would shift the byte offsets, so invalid UTF-8 never matches.
                 let text = std::str::from_utf8(text).ok()?;
                 let groups = regex.captures_from_pos(text, start).ok()??;
                 Some(groups.iter().map(|group| group.map(|group| (group.start(), group.end()))).collect())
@@ -138,7 +141,7 @@ fn expand(with: &[u8], text: &[u8], groups: &[Option<(usize, usize)>], out: &mut
     }
 }
 
-/// Bytes that are no text, written as escapes.
+/// Rewrites non-UTF-8 bytes of a pattern as `\xNN` escapes.
 fn as_escapes(text: &str) -> Cow<'_, str> {
     if let Cow::Borrowed(_) = raw::bytes(text) {
         return Cow::Borrowed(text);
@@ -150,8 +153,8 @@ fn as_escapes(text: &str) -> Cow<'_, str> {
     Cow::Owned(text.chars().map(escape).collect())
 }
 
-/// Rewrites what PCRE and the `regex` crate read differently: a `[` within a class, operators of classes, a `{` that
-/// is no repetition, and `\<`.
+/// Translates the syntax in which PCRE differs from the `regex` crate: `[` inside a class, class
+/// set operators, a `{` that starts no repetition, and `\<`.
 fn translate(text: &str) -> Cow<'_, str> {
     if !text.contains(['[', '{', '<', '>']) {
         return Cow::Borrowed(text);
@@ -184,7 +187,7 @@ fn translate(text: &str) -> Cow<'_, str> {
                 }
             }
             '[' if rest.peek() == Some(&':') => {
-                // A named class such as [:alnum:], up to its own bracket.
+                // Copy a POSIX class such as `[:alnum:]` up to its closing bracket.
                 out.push('[');
                 for inner in rest.by_ref() {
                     out.push(inner);
@@ -208,7 +211,7 @@ fn translate(text: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// `n}`, `n,}` or `n,m}`.
+/// Returns whether the text after a `{` has the form `n}`, `n,}` or `n,m}`.
 fn is_repetition(mut rest: impl Iterator<Item = char>) -> bool {
     let mut digits = false;
     let mut commas = 0;

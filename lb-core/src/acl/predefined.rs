@@ -1,8 +1,8 @@
-//! The predefined ACLs (manual 7.4).
+//! Predefined ACLs (HAProxy manual 7.4).
 
 use haproxy_cfg_parser::model::{AclTest, Arg, Call, Expr, Place};
 
-/// Name, fetch, its argument, matcher, patterns.
+/// ACL name, sample fetch, fetch argument, match method and patterns.
 type Row = (&'static str, &'static str, Option<&'static str>, Option<&'static str>, &'static [&'static str]);
 
 const ROWS: &[Row] = &[
@@ -31,7 +31,7 @@ const ROWS: &[Row] = &[
     ("WAIT_END", "wait_end", None, None, &[]),
 ];
 
-/// The test behind a predefined name.
+/// Returns the definition of the predefined ACL with this name.
 pub(super) fn acl(name: &str, place: &Place) -> Option<AclTest> {
     let (_, fetch, argument, matcher, patterns) = *ROWS.iter().find(|(known, ..)| *known == name)?;
     let args = argument.into_iter().map(|text| Arg::Str(text.to_owned())).collect();

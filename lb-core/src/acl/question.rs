@@ -1,8 +1,9 @@
-//! What a test asks, without its patterns: tests that ask the same are answered by one look-up.
+//! Grouping keys for ACLs: those that differ only in their patterns can be evaluated with a single
+//! lookup.
 
 use haproxy_cfg_parser::model::{AclTest, Expr};
 
-/// Fetches whose value only a rule's action changes.
+/// Sample fetches whose value can only be changed by a rule's action.
 const STEADY: &[&str] = &[
     "base",
     "cook",
@@ -23,15 +24,15 @@ const STEADY: &[&str] = &[
     "url_param",
     "urlp",
 ];
-/// Converters that look at nothing but their input.
+/// Converters whose output depends only on their input.
 const PURE: &[&str] =
     &["field", "host_only", "lower", "ltrim", "port_only", "rtrim", "upper", "url_dec", "word"];
-/// Parts of the names of fetches and converters that change something where they are evaluated, or may call such ones.
+/// Substrings that identify fetches and converters with side effects, direct or indirect.
 const ACTIVE: &[&str] = &["inc_gpc", "clr_gpc", "updt", "set-var", "acl"];
-/// Matchers of which many patterns are looked up at once.
+/// Match methods for which one lookup can test many patterns.
 const MATCHERS: &[&str] = &["str", "beg", "end", "sub", "dir", "dom", "ip"];
 
-/// A sample and how patterns are compared with it.
+/// The sample expression and match method of an ACL, without its patterns.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Question {
     sample: Box<str>,
@@ -40,7 +41,8 @@ pub(super) struct Question {
 }
 
 impl Question {
-    /// None where the answer may change from one moment to the next, or patterns are not looked up at once.
+    /// Returns the ACL's grouping key, or `None` if its sample is volatile or its match method
+    /// cannot be indexed.
     pub(super) fn of(test: &AclTest, matcher: &'static str) -> Option<Self> {
         let Expr { fetch, converters, text, .. } = &test.expr;
         let steady = STEADY.contains(&fetch.name)
@@ -49,13 +51,14 @@ impl Question {
         steady.then(|| Self { sample: text.as_str().into(), matcher, ignore_case: test.ignore_case })
     }
 
-    /// Patterns are compared without the delimiters around them, so that nothing may be left of some.
+    /// Returns whether the match method trims delimiters from patterns, which can leave a pattern
+    /// empty.
     pub(super) fn cuts(&self) -> bool {
         matches!(self.matcher, "dir" | "dom")
     }
 }
 
-/// Evaluating the expression changes something.
+/// Returns whether evaluating the expression may have side effects.
 pub(super) fn is_active(expr: &Expr) -> bool {
     let calls = std::iter::once(&expr.fetch).chain(&expr.converters);
     calls.into_iter().any(|call| ACTIVE.iter().any(|part| call.name.contains(part)))

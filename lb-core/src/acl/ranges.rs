@@ -1,11 +1,11 @@
-//! Sets of values as disjoint ranges in order: a look-up is a binary search.
+//! Sets of values stored as sorted, disjoint ranges and queried by binary search.
 
 /// Disjoint closed ranges in ascending order.
 #[derive(Clone, Debug)]
 pub struct Ranges<T>(Box<[(T, T)]>);
 
 impl<T: Copy + Ord> Ranges<T> {
-    /// The union of closed ranges in any order; those whose ends are reversed are empty.
+    /// Builds the union of closed ranges given in any order. A range with `low > high` is empty.
     pub fn new(mut ranges: Vec<(T, T)>) -> Self {
         ranges.retain(|(low, high)| low <= high);
         ranges.sort_unstable();
@@ -19,20 +19,21 @@ impl<T: Copy + Ord> Ranges<T> {
         Self(merged.into())
     }
 
-    /// True when a range covers the value.
+    /// Returns whether any range contains the value.
     #[inline]
     pub fn contains(&self, value: T) -> bool {
         let after = self.0.partition_point(|(low, _)| *low <= value);
         after > 0 && self.0.get(after - 1).is_some_and(|(_, high)| value <= *high)
     }
 
-    /// True for no range.
+    /// Returns whether the set has no ranges.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-/// Integer patterns (manual 7.1.3): `5`, `1:10`, `1-10`, `:10`, `10:`, and operators that hold for what follows them.
+/// Parses integer patterns (HAProxy manual 7.1.3): `5`, `1:10`, `1-10`, `:10`, `10:`, and
+/// comparison operators, which apply to the values after them.
 pub(super) fn parse_ranges(patterns: &[&str]) -> Result<Ranges<i64>, String> {
     let mut operator = "eq";
     let mut ranges = Vec::new();
@@ -46,7 +47,7 @@ pub(super) fn parse_ranges(patterns: &[&str]) -> Result<Ranges<i64>, String> {
     Ok(Ranges::new(ranges))
 }
 
-/// Like [`parse_ranges`], where `major.minor` stands for `major << 16 | minor`.
+/// Like [`parse_ranges`], but encodes `major.minor` as `major << 16 | minor`.
 pub(super) fn parse_versions(patterns: &[&str]) -> Result<Ranges<i64>, String> {
     let bound = |text: &str| {
         let (major, minor) = text.split_once('.').unwrap_or((text, "0"));
@@ -62,11 +63,12 @@ pub(super) fn parse_versions(patterns: &[&str]) -> Result<Ranges<i64>, String> {
 
 fn parse_range(operator: &str, pattern: &str) -> Result<(i64, i64), String> {
     let number = |text: &str| text.parse::<i64>().map_err(|_| format!("'{pattern}' is not a number"));
-    // HAProxy reads it as a range whose ends are missing. Files have it where `--` no longer ends the flags.
+    // HAProxy parses `--` as a range with both bounds missing. Configurations contain it in
+    // positions where it is past the end of the flags.
     if pattern == "--" && operator == "eq" {
         return Ok((i64::MIN, 0));
     }
-    // A colon or, after the first character, a dash.
+    // The range separator is a colon, or a dash that is not the first character.
     let middle = pattern.char_indices().find(|(at, byte)| *byte == ':' || (*at > 0 && *byte == '-'));
     if let Some((low, high)) = middle.map(|(at, _)| (&pattern[..at], &pattern[at + 1..])) {
         if operator != "eq" {

@@ -1,8 +1,9 @@
-//! Lists of patterns that the runtime API changes (management guide 9.3): those of files, and those of `acl` lines.
+//! Pattern lists that the runtime API can modify (management guide 9.3), loaded from files or
+//! written on `acl` lines.
 //!
-//! A list is shared by all expressions that name its file. Each of them keeps a [`View`]: the patterns in the structure
-//! that suits its matcher, which another replaces after a change, so that a request reads it without a lock. Entries belong to
-//! versions; only those of the current one are looked at.
+//! All expressions that name a file share its list. Each keeps a [`View`]: the patterns compiled
+//! for its match method. A change swaps in a new compiled set, so requests read without locking.
+//! Entries are versioned, and only the current version is matched.
 
 use super::versions::{Unseen, Versions};
 use super::view::{MapView, View};
@@ -15,21 +16,21 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use xxhash_rust::xxh3::Xxh3;
 
-/// A list of patterns.
+/// A pattern list, as shown by `show acl` and `show map`.
 pub struct Reference {
-    /// The file that it was read from; none for patterns of an `acl` line.
+    /// Source file; `None` for the inline patterns of an `acl` line.
     pub file: Option<String>,
-    /// The expression of an `acl` line.
+    /// Sample expression of the `acl` line, for inline patterns.
     title: String,
     place: model::Place,
     id: AtomicU32,
     map: AtomicBool,
     acl: AtomicBool,
-    /// A number that stands for what the configuration says is in it.
+    /// Hash of the entries as loaded from the configuration.
     content: AtomicU64,
-    /// Commands have changed it.
+    /// Whether the runtime API has modified the list.
     edited: AtomicBool,
-    /// Held while a change is made and seen by all views.
+    /// Serialises writers until a change has reached all views.
     writing: Mutex<()>,
     versions: Mutex<Versions>,
     views: Mutex<Vec<Weak<dyn View>>>,
@@ -46,7 +47,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Reference {
-    /// An empty list. `title` is the expression that an `acl` line tests.
+    /// Creates an empty list. `title` is the sample expression of the `acl` line.
     pub fn new(file: Option<&str>, title: &str, place: model::Place) -> Self {
         Self {
             file: file.map(str::to_owned),
@@ -63,32 +64,32 @@ impl Reference {
         }
     }
 
-    /// The number, as commands name it.
+    /// Returns the numeric ID used by runtime API commands.
     pub fn id(&self) -> u32 {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// How changes name it: its file, else its number.
+    /// Returns the name that identifies the list in changes: its file name, or else `#<id>`.
     pub fn name(&self) -> String {
         self.file.clone().unwrap_or_else(|| format!("#{}", self.id()))
     }
 
-    /// Expressions look up values in it.
+    /// Returns whether the list is used as a map.
     pub fn is_map(&self) -> bool {
         self.map.load(Ordering::Relaxed)
     }
 
-    /// Conditions match against it.
+    /// Returns whether the list is used by an ACL.
     pub fn is_acl(&self) -> bool {
         self.acl.load(Ordering::Relaxed)
     }
 
-    /// The versions of its entries, to look at.
+    /// Locks the list's versioned entries for reading.
     pub fn versions(&self) -> MutexGuard<'_, Versions> {
         lock(&self.versions)
     }
 
-    /// The users of the list, and its versions, as `show map` and `show acl` print them.
+    /// Describes the list's origin and versions in the format of `show map` and `show acl`.
     pub fn describe(&self) -> String {
         let (file, line) = (&self.place.file, self.place.line);
         let versions = self.versions();
@@ -110,23 +111,23 @@ impl Reference {
         }
     }
 
-    /// All views accept such an entry.
+    /// Checks that every view accepts the entry.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Returns the reason why the key or value is invalid.
     pub fn check(&self, key: &str, value: Option<&str>) -> Result<(), String> {
         self.all_views().iter().try_for_each(|view| view.check(key, value))
     }
 
-    /// What each view finds for a text, as `get map` and `get acl` print it.
+    /// Matches the text against every view and formats the results for `get map` and `get acl`.
     pub fn find(&self, text: &str) -> Vec<String> {
         self.all_views().iter().filter_map(|view| view.find(text)).collect()
     }
 
-    /// Makes a change and has all views see it.
+    /// Applies a change and propagates it to all views.
     ///
     /// # Errors
-    /// The change was refused: why.
+    /// Returns the reason why the change was rejected.
     pub fn change<T>(&self, change: impl FnOnce(&mut Versions) -> Result<T, String>) -> Result<T, String> {
         let _writing = lock(&self.writing);
         let (done, unseen) = {
@@ -144,17 +145,18 @@ impl Reference {
         done
     }
 
-    /// Commands have changed it.
+    /// Returns whether the runtime API has modified the list.
     pub(crate) fn is_edited(&self) -> bool {
         self.edited.load(Ordering::Relaxed)
     }
 
-    /// Where it comes from, and what stood there: lists of two plans that have the same are one list.
+    /// Returns the file, expression and initial content hash, which identify the list across
+    /// reloads.
     pub(crate) fn origin(&self) -> (Option<&str>, &str, u64) {
         (self.file.as_deref(), &self.title, self.content.load(Ordering::Relaxed))
     }
 
-    /// Becomes what commands made of a list of the same origin.
+    /// Copies the runtime-modified entries from `known`, a list with the same origin.
     pub(crate) fn inherit(&self, known: &Self) {
         let _writing = lock(&self.writing);
         let versions = known.versions().clone();
@@ -164,7 +166,7 @@ impl Reference {
     }
 
     fn note_content(&self) {
-        // Nodes of a cluster compare it.
+        // The hash must be deterministic, because cluster nodes compare it.
         let mut hasher = Xxh3::new();
         for entry in self.versions().entries() {
             (&entry.key, &entry.value).hash(&mut hasher);
@@ -176,12 +178,12 @@ impl Reference {
         lock(&self.views).iter().filter_map(Weak::upgrade).collect()
     }
 
-    /// The view that looks at it as such a map.
+    /// Returns the existing map view with this match method and output type, if any.
     pub(super) fn known_map(&self, matcher: &str, output: Type) -> Option<Arc<MapView>> {
         self.all_views().into_iter().find_map(|view| view.as_map(matcher, output))
     }
 
-    /// Has a view look at it, as a map or as patterns of a condition.
+    /// Registers a map or ACL view, to be updated when the list changes.
     pub(super) fn attach(&self, view: &Arc<impl View + 'static>, map: bool) {
         if map { &self.map } else { &self.acl }.store(true, Ordering::Relaxed);
         let weak: Weak<dyn View> = Arc::downgrade(view) as Weak<dyn View>;
@@ -189,19 +191,20 @@ impl Reference {
     }
 }
 
-/// The lists of a configuration, while it is compiled.
+/// Registry of pattern lists, filled while the configuration is compiled.
 #[derive(Debug, Default)]
 pub struct References {
     all: Mutex<Vec<Arc<Reference>>>,
-    /// Where in `all` the lists of a line are.
+    /// Indices into `all` of the inline lists of each configuration line.
     lines: Mutex<HashMap<model::Place, Vec<usize>>>,
 }
 
 impl References {
-    /// The list of a file, read by `read` where it is new: keys, with values for a map.
+    /// Returns the list of a file. On first use, calls `read` to load its keys and, for a map,
+    /// values.
     ///
     /// # Errors
-    /// What `read` gives.
+    /// Propagates the error from `read`.
     pub fn file(
         &self,
         name: &str,
@@ -218,12 +221,13 @@ impl References {
         Ok(reference)
     }
 
-    /// The list of a file, if any expression uses it.
+    /// Returns the list of a file, if any expression uses it.
     pub fn find(&self, name: &str) -> Option<Arc<Reference>> {
         lock(&self.all).iter().find(|known| known.file.as_deref() == Some(name)).cloned()
     }
 
-    /// The list of the patterns that stand in an `acl` line; the same line is compiled once for each place of its use.
+    /// Returns the list of an `acl` line's inline patterns. A line is compiled once per evaluation
+    /// place, and all those copies share the list.
     pub fn line(&self, title: &str, place: &model::Place, patterns: &[String]) -> Arc<Reference> {
         let mut all = lock(&self.all);
         let mut lines = lock(&self.lines);
@@ -242,7 +246,7 @@ impl References {
         reference
     }
 
-    /// All lists, numbered in the order of the lines that name them first.
+    /// Numbers the lists in order of first use in the configuration and returns them.
     pub fn finish(&self) -> Vec<Arc<Reference>> {
         let mut all = lock(&self.all).clone();
         all.sort_by(|one, other| one.place.cmp(&other.place));
@@ -261,7 +265,7 @@ mod tests {
     use crate::acl::versions::Edit;
     use std::sync::atomic::AtomicUsize;
 
-    /// Counts what a view is told.
+    /// Test view that counts the edits and rebuilds it receives.
     #[derive(Default)]
     struct Told {
         edits: AtomicUsize,

@@ -1,6 +1,8 @@
-//! Which of many conditions may hold: those that ask the same of the same sample are found by one look-up.
+//! Prefilter for long rule lists: conditions that test the same sample in the same way share a
+//! single lookup.
 //!
-//! A selector only leaves conditions out that cannot hold. Whether one of the others does, the condition itself tells.
+//! A selector only excludes conditions that cannot be true. The remaining candidates must still be
+//! evaluated.
 
 use super::Reference;
 use super::condition::Condition;
@@ -16,36 +18,37 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// So many conditions that ask the same are worth a look-up of their own.
+/// Minimum number of ACLs on the same sample and match method that justifies a shared index.
 const WORTH: usize = 8;
 
-/// The conditions of a list, by what they ask.
+/// Index over a list of conditions, grouped by sample expression and match method.
 pub struct Selector {
     groups: Box<[Arc<Group>]>,
-    /// The places of conditions that belong to no group, ascending.
+    /// Positions of the conditions that belong to no group, in ascending order.
     others: Box<[u32]>,
 }
 
-/// Tests that ask the same question with different patterns.
+/// ACLs that differ only in their patterns.
 struct Group {
     question: Question,
-    /// Each test with the place of its condition.
+    /// Each ACL with the position of its condition in the list.
     tests: Vec<(u32, Arc<Acl>)>,
-    /// All patterns, by the places of their conditions; none: one of them does not fit in there.
+    /// Index from all patterns to condition positions; `None` if any pattern cannot be indexed.
     index: ArcSwapOption<Index<()>>,
-    /// Held while the index is made anew.
+    /// Held while the index is rebuilt.
     writing: Mutex<()>,
 }
 
-/// Where a walk over a list of conditions has come to.
+/// State of an iteration over a list of conditions.
 #[derive(Debug, Default)]
 pub struct Walk {
-    /// The places that the groups have found, ascending; none: they were not asked, or their samples may have changed.
+    /// Cached candidate positions, ascending. `None` before the first lookup and after samples may
+    /// have changed.
     found: Option<SmallVec<[u32; 16]>>,
 }
 
 impl Walk {
-    /// Samples may have changed since the last step.
+    /// Discards the cached candidates. Call this whenever samples may have changed.
     #[inline]
     pub fn forget(&mut self) {
         self.found = None;
@@ -60,7 +63,8 @@ impl fmt::Debug for Selector {
 }
 
 impl Selector {
-    /// Arranges conditions, which are known by their places; none where that would save nothing.
+    /// Builds a selector that identifies conditions by position. Returns `None` if it would save no
+    /// work.
     pub fn new<'a>(conditions: impl Iterator<Item = Option<&'a Condition>>) -> Option<Box<Self>> {
         let tests: Vec<Option<Vec<&Arc<Acl>>>> =
             conditions.map(|condition| condition.and_then(Condition::decisive)).collect();
@@ -93,7 +97,7 @@ impl Selector {
         Some(Box::new(Self { groups, others: others.into() }))
     }
 
-    /// The next place, from `from` on, whose condition may hold.
+    /// Returns the first position at or after `from` whose condition may be true.
     pub fn next(&self, from: usize, walk: &mut Walk, exchange: &Exchange) -> Option<usize> {
         let found = walk.found.get_or_insert_with(|| self.find(exchange));
         let after = |places: &[u32]| {
@@ -117,7 +121,8 @@ impl Selector {
     }
 }
 
-/// The next place, from `from` on, of a list with `length` conditions that may hold.
+/// Returns the first candidate position at or after `from` in a list of `length` conditions.
+/// Without a selector, every position is a candidate.
 #[inline]
 pub fn next(
     selector: Option<&Selector>,
@@ -138,7 +143,7 @@ impl Group {
         group.index.store(group.arrange());
         let group = Arc::new(group);
         for list in group.tests.iter().flat_map(|(_, test)| test.lists()) {
-            // Commands may change the patterns of a line, too.
+            // The runtime API can modify inline patterns too.
             list.attach(&group, false);
         }
         group
@@ -153,7 +158,7 @@ impl Group {
                     if entry.key.trim_matches(['/', '?', '.', ':']).is_empty() && self.question.cuts() {
                         return None;
                     }
-                    // The lower half tells entries of a condition apart.
+                    // The low 32 bits distinguish entries of the same condition.
                     index.put(&entry.key, u64::from(*place) << 32 | u64::from(count), ()).ok()?;
                     count += 1;
                 }

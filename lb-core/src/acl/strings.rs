@@ -1,4 +1,4 @@
-//! Sets of strings: equal, prefixes, substrings.
+//! String sets for exact, prefix and substring matching.
 
 use aho_corasick::{AhoCorasick, AhoCorasickBuilder};
 use haproxy_cfg_parser::raw;
@@ -6,10 +6,10 @@ use smallvec::SmallVec;
 use std::collections::HashSet;
 use std::ops::Deref;
 
-/// From how many patterns on a hash pays over a walk.
+/// Largest pattern count for which a linear scan beats a hash set.
 const FEW: usize = 8;
 
-/// Text that was folded for a look-up, on the stack where it is short.
+/// Lowercased or reversed copy of a lookup key, kept on the stack when short.
 pub(super) struct Fold(SmallVec<[u8; 128]>);
 
 impl Deref for Fold {
@@ -24,13 +24,13 @@ impl Fold {
         Self(text.iter().map(u8::to_ascii_lowercase).collect())
     }
 
-    /// The last `most` bytes, backwards.
+    /// Returns the last `most` bytes in reverse order.
     pub(super) fn reversed(text: &[u8], most: usize) -> Self {
         Self(text.iter().rev().take(most).copied().collect())
     }
 }
 
-/// Whole strings.
+/// Set of strings for exact matching.
 #[derive(Debug)]
 pub struct Exact {
     few: Vec<Box<[u8]>>,
@@ -40,7 +40,7 @@ pub struct Exact {
 }
 
 impl Exact {
-    /// A set of strings.
+    /// Builds the set from its patterns.
     pub fn new(patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
         let longest = patterns.iter().map(Vec::len).max().unwrap_or(0);
         let mut patterns: Vec<Box<[u8]>> = patterns.into_iter().map(Vec::into_boxed_slice).collect();
@@ -53,7 +53,7 @@ impl Exact {
         Self { few: Vec::new(), many: patterns.into_iter().collect(), ignore_case, longest }
     }
 
-    /// True when the text is one of them.
+    /// Returns whether the text equals any pattern.
     #[inline]
     pub fn contains(&self, text: &[u8]) -> bool {
         if self.many.is_empty() {
@@ -61,7 +61,7 @@ impl Exact {
                 if self.ignore_case { pattern.eq_ignore_ascii_case(text) } else { **pattern == *text }
             });
         }
-        // Nothing longer than the longest can be equal, so folding is bounded by the patterns.
+        // Checking the length first bounds the cost of lowercasing by the longest pattern.
         text.len() <= self.longest
             && if self.ignore_case {
                 self.many.contains(&*Fold::lower(text))
@@ -71,8 +71,8 @@ impl Exact {
     }
 }
 
-/// Strings that a text may begin with, none of which begins with another, in order: the only candidate for a text
-/// is the last one that is not greater.
+/// Sorted set of prefixes, none of which is a prefix of another. The only candidate for a text is
+/// therefore the last prefix that does not sort after it.
 #[derive(Debug)]
 pub struct Prefixes {
     sorted: Box<[Box<[u8]>]>,
@@ -81,7 +81,7 @@ pub struct Prefixes {
 }
 
 impl Prefixes {
-    /// A set of prefixes.
+    /// Builds the set, dropping prefixes that a shorter one covers.
     pub fn new(mut patterns: Vec<Vec<u8>>, ignore_case: bool) -> Self {
         if ignore_case {
             patterns.iter_mut().for_each(|pattern| pattern.make_ascii_lowercase());
@@ -97,12 +97,12 @@ impl Prefixes {
         Self { sorted: sorted.into(), ignore_case, longest }
     }
 
-    /// The length of the longest one.
+    /// Returns the length of the longest prefix.
     pub fn longest(&self) -> usize {
         self.longest
     }
 
-    /// True when the text begins with one of them.
+    /// Returns whether the text starts with any of the prefixes.
     #[inline]
     pub fn any_prefix_of(&self, text: &[u8]) -> bool {
         if let [only] = &*self.sorted {
@@ -119,7 +119,7 @@ impl Prefixes {
     }
 }
 
-/// Strings that a text may contain.
+/// Set of strings for substring matching.
 #[derive(Debug)]
 pub struct Substrings {
     one: Option<memchr::memmem::Finder<'static>>,
@@ -127,7 +127,7 @@ pub struct Substrings {
 }
 
 impl Substrings {
-    /// A set of substrings; the error says that they are too many for an automaton.
+    /// Builds the set. Fails if the patterns exceed the limits of the Aho-Corasick automaton.
     pub fn new(patterns: &[&str], ignore_case: bool) -> Result<Self, String> {
         if let ([only], false) = (patterns, ignore_case) {
             return Ok(Self {
@@ -142,7 +142,7 @@ impl Substrings {
         Ok(Self { one: None, many: Some(many) })
     }
 
-    /// True when the text contains one of them.
+    /// Returns whether the text contains any of the substrings.
     #[inline]
     pub fn any_in(&self, text: &[u8]) -> bool {
         match (&self.one, &self.many) {

@@ -1,4 +1,4 @@
-//! One ACL: an expression tested against patterns.
+//! A single ACL: a sample expression matched against patterns.
 
 use super::matcher::{self, Matcher};
 use super::question::{self, Question};
@@ -15,22 +15,24 @@ use std::sync::Arc;
 pub struct Acl {
     expr: Expr,
     patterns: Patterns,
-    /// None where others that ask the same may not be answered with this test, or it has many patterns of its own.
+    /// Key for grouping with similar ACLs in a selector. `None` if the ACL cannot be indexed or has
+    /// many patterns of its own.
     question: Option<Question>,
-    /// To evaluate the expression changes something.
+    /// Whether evaluating the expression has side effects.
     is_active: bool,
 }
 
 #[derive(Debug)]
 enum Patterns {
-    /// None, or some that no command changes.
+    /// Patterns, if any, that the runtime API cannot modify.
     Fixed(Matcher),
-    /// Patterns of lists.
+    /// Patterns from lists that the runtime API can modify.
     Listed(Arc<AclView>),
 }
 
 impl Acl {
-    /// Compiles a test for a place; on errors, records them and gives none.
+    /// Compiles an ACL for evaluation at `place`. On failure, records the errors in `context` and
+    /// returns `None`.
     pub fn compile(test: &AclTest, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let expr = Expr::compile_lenient(&test.expr, context, place)?;
         let name = match test.matcher {
@@ -71,7 +73,7 @@ impl Acl {
         }
     }
 
-    /// True when a value matches a pattern.
+    /// Returns whether any value of the sample matches a pattern.
     #[inline]
     pub fn holds(&self, exchange: &Exchange) -> bool {
         match &self.patterns {
@@ -80,17 +82,17 @@ impl Acl {
         }
     }
 
-    /// What it asks, where one look-up answers all that ask the same.
+    /// Returns the key under which a selector can group this ACL with others, if any.
     pub(super) fn question(&self) -> Option<&Question> {
         self.question.as_ref()
     }
 
-    /// The test must be made where its condition is reached, for it changes something.
+    /// Returns whether the ACL has side effects, in which case its evaluation must not be skipped.
     pub(super) fn is_active(&self) -> bool {
         self.is_active
     }
 
-    /// The lists of its patterns.
+    /// Returns the ACL's pattern lists.
     pub(super) fn lists(&self) -> &[Arc<Reference>] {
         match &self.patterns {
             Patterns::Fixed(_) => &[],
@@ -98,7 +100,7 @@ impl Acl {
         }
     }
 
-    /// Calls `see` with every occurrence of the sample.
+    /// Calls the callback with every occurrence of the sample.
     pub(super) fn each(&self, exchange: &Exchange, see: &mut dyn FnMut(Sample<'_>)) {
         self.expr.any(exchange, &mut |sample| {
             see(sample);
@@ -118,7 +120,7 @@ impl Acl {
     }
 }
 
-/// The lists of a test's patterns: its files, and its line.
+/// Returns an ACL's pattern lists: one per file, and one for the inline patterns.
 fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, String> {
     let mut lists = Vec::with_capacity(test.files.len() + 1);
     for (file, lines) in &test.files {
@@ -126,19 +128,19 @@ fn lists(test: &AclTest, context: &Context<'_>) -> Result<Vec<Arc<Reference>>, S
             Ok(lines.iter().map(|line| if test.map { entry(line) } else { (line.clone(), None) }).collect())
         })?);
     }
-    // The line's own list is there even when it is empty: a command may fill it.
+    // Create the inline list even if it is empty, because the runtime API may add to it.
     lists.push(context.references.line(&test.expr.text, &test.expr.place, &test.patterns));
     Ok(lists)
 }
 
-/// Key and value of a map's line.
+/// Splits a map file line into key and value.
 fn entry(line: &str) -> (String, Option<String>) {
     let line = line.trim_ascii();
     let (key, value) = line.split_at(line.find(|c: char| c.is_ascii_whitespace()).unwrap_or(line.len()));
     (key.to_owned(), Some(value.trim_ascii().to_owned()))
 }
 
-/// The matcher that a type implies without `-m`.
+/// Returns the match method that a sample type implies when `-m` is absent.
 fn default_matcher(output: Type) -> Option<&'static str> {
     Some(match output {
         Type::Any => return None,

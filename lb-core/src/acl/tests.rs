@@ -1,4 +1,4 @@
-//! Conditions against what haproxy found.
+//! Tests that compare conditions with results recorded from HAProxy.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use crate::rule::Verdict;

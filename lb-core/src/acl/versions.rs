@@ -1,22 +1,24 @@
-//! The entries of a list of patterns and their versions: what commands do to them, and what of it those who look at the list
-//! have not seen yet. A change costs what its own entries cost, however many others there are.
+//! Versioned entries of a pattern list, the runtime API operations on them, and the changes not yet
+//! applied to the list's views.
+//!
+//! The cost of a change depends only on the entries it touches, not on the size of the list.
 
 use smallvec::SmallVec;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-/// An entry.
+/// An entry of a pattern list.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// A number of its own in its list.
+    /// ID that is unique within the list.
     pub id: u64,
-    /// The pattern.
+    /// The pattern, as written.
     pub key: Arc<str>,
-    /// A map's value.
+    /// The value, if the list is a map.
     pub value: Option<Arc<str>>,
 }
 
-/// Entries in their order, each of a version.
+/// Entries of a pattern list, grouped by version and kept in insertion order.
 #[derive(Clone, Debug, Default)]
 pub struct Versions {
     current: u32,
@@ -33,21 +35,21 @@ struct Entries {
     by_key: HashMap<Arc<str>, SmallVec<[u64; 1]>>,
 }
 
-/// Changes of the current version since the views were last updated.
+/// Changes to the current version since the views were last updated.
 #[derive(Clone, Debug)]
 pub(super) enum Unseen {
-    /// Edits, one after the other.
+    /// Individual edits, in order.
     Edits(Vec<Edit>),
-    /// Any number of them.
+    /// Any entry may have changed, so views must be rebuilt.
     All,
 }
 
-/// A change of one entry.
+/// A change to one entry.
 #[derive(Clone, Debug)]
 pub(super) enum Edit {
-    /// The entry is new, or has another value.
+    /// The entry was added, or its value changed.
     Put(Entry),
-    /// The entry is gone.
+    /// The entry was removed.
     Drop(Entry),
 }
 
@@ -71,12 +73,13 @@ impl Entries {
         self.by_id.insert(entry.id, entry);
     }
 
-    /// The ids of the entries of a key, in their order.
+    /// Returns the IDs of the entries with this key, in insertion order.
     fn ids(&self, key: &str) -> &[u64] {
         self.by_key.get(key).map_or(&[], SmallVec::as_slice)
     }
 
-    /// The ids of the entries that a word of a command names: by their key, or one by its id (`#0x1f`).
+    /// Returns the IDs of the entries that a command argument designates, by key or by ID
+    /// (`#0x1f`).
     fn named(&self, word: &str) -> SmallVec<[u64; 1]> {
         let mut ids: SmallVec<[u64; 1]> = self.ids(word).into();
         ids.extend(by_id(word).filter(|id| self.by_id.contains_key(id) && !self.ids(word).contains(id)));
@@ -94,7 +97,7 @@ impl Entries {
         Some(entry)
     }
 
-    /// Removes what [`Self::named`] gives.
+    /// Removes and returns the entries that [`Self::named`] would select.
     fn take(&mut self, word: &str) -> Vec<Entry> {
         let ids = self.by_key.remove(word).unwrap_or_default();
         let mut taken: Vec<Entry> = ids.iter().filter_map(|id| self.by_id.remove(id)).collect();
@@ -104,27 +107,27 @@ impl Entries {
 }
 
 impl Versions {
-    /// The version that is looked at.
+    /// Returns the version used for matching.
     pub fn current(&self) -> u32 {
         self.current
     }
 
-    /// The latest that was prepared.
+    /// Returns the most recently prepared version.
     pub fn next(&self) -> u32 {
         self.next
     }
 
-    /// Entries of all versions.
+    /// Returns the number of entries across all versions.
     pub fn count(&self) -> usize {
         self.entries.values().map(|entries| entries.by_id.len()).sum()
     }
 
-    /// The entries of the current version.
+    /// Iterates over the entries of the current version.
     pub fn entries(&self) -> impl Iterator<Item = &Entry> {
         self.of(self.current)
     }
 
-    /// The entries of a version.
+    /// Iterates over the entries of the given version.
     pub fn of(&self, version: u32) -> impl Iterator<Item = &Entry> {
         self.entries.get(&version).into_iter().flat_map(|entries| entries.by_id.values())
     }
@@ -137,12 +140,12 @@ impl Versions {
             .flat_map(move |entries| entries.by_id.range(first..).map(|(_, entry)| entry))
     }
 
-    /// The entry of an id in the current version.
+    /// Returns the entry with this ID in the current version.
     pub(super) fn entry(&self, id: u64) -> Option<&Entry> {
         self.now()?.by_id.get(&id)
     }
 
-    /// The current version has entries of that key.
+    /// Returns whether the current version contains the key.
     pub fn has(&self, key: &str) -> bool {
         self.now().is_some_and(|entries| entries.by_key.contains_key(key))
     }
@@ -151,12 +154,12 @@ impl Versions {
         self.entries.get(&self.current)
     }
 
-    /// Changes since this was last asked.
+    /// Returns and clears the changes accumulated since the previous call.
     pub(super) fn take_unseen(&mut self) -> Unseen {
         std::mem::take(&mut self.unseen)
     }
 
-    /// Adds entries to the current version, before anyone looks at it.
+    /// Loads initial entries into the current version. Must be called before any view is attached.
     pub fn fill(&mut self, entries: impl IntoIterator<Item = (String, Option<String>)>) {
         for (key, value) in entries {
             self.push(self.current, &key, value.as_deref());
@@ -173,10 +176,10 @@ impl Versions {
         self.entries.entry(version).or_default().push(entry);
     }
 
-    /// Adds an entry to a version, or to the current one.
+    /// Adds an entry to the given version, or to the current one if `None`.
     ///
     /// # Errors
-    /// The version was not prepared.
+    /// Fails if the version has not been prepared.
     pub fn add(
         &mut self,
         version: Option<u32>,
@@ -192,10 +195,10 @@ impl Versions {
         Ok(())
     }
 
-    /// Gives the entries of a key, or one by its id, another value.
+    /// Sets the value of all entries with this key, or of one entry given by ID.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no entry matches.
     pub fn set(&mut self, key: &str, value: &str) -> Result<(), String> {
         let ids = self.now().map(|entries| entries.named(key)).unwrap_or_default();
         self.give(&ids, value)
@@ -214,10 +217,10 @@ impl Versions {
         Ok(())
     }
 
-    /// Removes the entries of a key, or one by its id.
+    /// Removes all entries with this key, or one entry given by ID.
     ///
     /// # Errors
-    /// There is none.
+    /// Fails if no entry matches.
     pub fn delete(&mut self, key: &str) -> Result<(), String> {
         let taken = self.entries.get_mut(&self.current).map(|entries| entries.take(key)).unwrap_or_default();
         self.dropped(taken)
@@ -231,7 +234,7 @@ impl Versions {
         Ok(())
     }
 
-    /// Removes all entries of a version, or of the current one.
+    /// Removes all entries of the given version, or of the current one if `None`.
     pub fn clear(&mut self, version: Option<u32>) {
         let version = version.unwrap_or(self.current);
         self.entries.remove(&version);
@@ -240,12 +243,13 @@ impl Versions {
         }
     }
 
-    /// Begins versions up to this one; one that was begun before stays.
+    /// Prepares all versions up to `version`. Versions that are already prepared are unaffected.
     pub fn prepare(&mut self, version: u32) {
         self.next = self.next.max(version);
     }
 
-    /// Entries of `entries` that a version, or the current one, does not have with that key and value; each once.
+    /// Returns the distinct key/value pairs of `entries` that are missing from the given version,
+    /// or from the current one if `None`.
     pub fn lacking<'a>(
         &self,
         version: Option<u32>,
@@ -264,8 +268,8 @@ impl Versions {
         entries.iter().filter(lacks).collect()
     }
 
-    /// The key of the entry of an id (`#0x1f`) in the current version, and which of those with that key it is: what other
-    /// nodes, which number their entries by themselves, find it by.
+    /// Converts an entry ID (`#0x1f`) of the current version to its key and its index among entries
+    /// with that key. IDs are node-local, so other cluster nodes identify the entry this way.
     pub fn ordinal(&self, id: &str) -> Option<(String, u32)> {
         let (id, entries) = (by_id(id)?, self.now()?);
         let key = &entries.by_id.get(&id)?.key;
@@ -277,26 +281,26 @@ impl Versions {
         self.now()?.ids(key).get(usize::try_from(nth).ok()?).copied()
     }
 
-    /// Gives one of the entries of a key, counted from 0, another value.
+    /// Sets the value of the `nth` entry with this key, counting from 0.
     ///
     /// # Errors
-    /// There are not as many.
+    /// Fails if there is no such entry.
     pub fn set_nth(&mut self, key: &str, nth: u32, value: &str) -> Result<(), String> {
         let id = self.nth(key, nth).ok_or("entry not found.")?;
         self.give(&[id], value)
     }
 
-    /// Removes one of the entries of a key, counted from 0.
+    /// Removes the `nth` entry with this key, counting from 0.
     ///
     /// # Errors
-    /// There are not as many.
+    /// Fails if there is no such entry.
     pub fn delete_nth(&mut self, key: &str, nth: u32) -> Result<(), String> {
         let id = self.nth(key, nth).ok_or("Key not found.")?;
         let taken = self.entries.get_mut(&self.current).and_then(|entries| entries.remove(id));
         self.dropped(taken.into_iter().collect())
     }
 
-    /// Gives the current version this number, and the latest that one: the entries stay.
+    /// Sets the current and latest version numbers, keeping only the current version's entries.
     pub fn renumber(&mut self, current: u32, next: u32) {
         let kept = self.entries.remove(&self.current);
         self.entries = kept.map(|entries| (current, entries)).into_iter().collect();
@@ -304,10 +308,10 @@ impl Versions {
         self.next = next.max(current);
     }
 
-    /// Makes a version the current one; those before it are gone.
+    /// Makes a version current and discards all earlier versions.
     ///
     /// # Errors
-    /// The version is current already, or was not prepared.
+    /// Fails if the version is not newer than the current one or has not been prepared.
     pub fn commit(&mut self, version: u32) -> Result<(), String> {
         if version <= self.current || version > self.next {
             return Err("Version number out of range.".into());
@@ -319,7 +323,7 @@ impl Versions {
     }
 }
 
-/// The id that a word names (`#0x1f`).
+/// Parses an entry ID of the form `#0x1f`.
 fn by_id(word: &str) -> Option<u64> {
     u64::from_str_radix(word.strip_prefix("#0x")?, 16).ok()
 }

@@ -1,5 +1,5 @@
-//! Lists of patterns as expressions and conditions look at them: in the structure that suits the matcher. After a change another
-//! takes its place, so that a request reads it without a lock.
+//! Views of pattern lists: their entries compiled for one match method. A change atomically swaps
+//! in a new compiled set, so requests read without locking.
 
 use super::index::Index;
 use super::matcher::{self, Matcher};
@@ -14,23 +14,25 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// The patterns of a list as one expression looks at them.
+/// A pattern list as compiled for one expression.
 pub(super) trait View: Send + Sync {
-    /// Whether an entry would be one here.
+    /// Checks that the key and value are valid for this view.
     fn check(&self, key: &str, value: Option<&str>) -> Result<(), String>;
-    /// Looks at some entries of a list anew.
+    /// Applies incremental edits of `list` to the view.
     fn update(&self, list: &Reference, edits: &[Edit]);
-    /// Looks at all entries anew.
+    /// Recompiles the view from all entries.
     fn rebuild(&self);
-    /// What `get map` and `get acl` tell of a text; none: they do not show this view.
+    /// Matches the text and formats the result for `get map` and `get acl`. Returns `None` if those
+    /// commands omit this view.
     fn find(&self, text: &str) -> Option<String>;
-    /// The list, where it is a map with keys of that matcher and values of that type.
+    /// Downcasts to a map view if the match method and output type are the given ones.
     fn as_map(self: Arc<Self>, _matcher: &str, _output: Type) -> Option<Arc<MapView>> {
         None
     }
 }
 
-/// Drops what no request looks at from now on, and not in the thread of one that still does: it may be large.
+/// Briefly waits for readers to release a replaced pattern set, then drops it. The set may be
+/// large, so a request thread should not be the one to free it.
 fn retire<T>(mut old: Arc<T>) {
     for _ in 0..20 {
         match Arc::try_unwrap(old) {
@@ -41,7 +43,7 @@ fn retire<T>(mut old: Arc<T>) {
     }
 }
 
-/// A map as one expression sees it.
+/// A pattern list compiled as a map, for one match method and output type.
 pub struct MapView {
     matcher: &'static str,
     output: Type,
@@ -50,10 +52,11 @@ pub struct MapView {
 }
 
 impl MapView {
-    /// Reads a list as keys of that matcher with values of that type; expressions that do the same share it.
+    /// Compiles a list into a map view. Expressions with the same match method and output type
+    /// share one view.
     ///
     /// # Errors
-    /// An entry that is no such key or value.
+    /// Fails if an entry has an invalid key or value.
     pub fn new(reference: &Arc<Reference>, matcher: &'static str, output: Type) -> Result<Arc<Self>, String> {
         if let Some(known) = reference.known_map(matcher, output) {
             return Ok(known);
@@ -66,7 +69,7 @@ impl MapView {
         Ok(view)
     }
 
-    /// The value of the key that matches.
+    /// Returns the value of the key that matches the sample.
     #[inline]
     pub fn value(&self, sample: &Sample<'_>) -> Option<Sample<'static>> {
         self.now.load().find(sample).map(Sample::into_owned)
@@ -87,7 +90,7 @@ impl View for MapView {
         for edit in edits {
             match edit {
                 Edit::Put(entry) if map.put(entry, self.output).is_ok() => {}
-                // A key that can't be read is left out.
+                // An entry that fails to parse is omitted.
                 Edit::Put(entry) | Edit::Drop(entry) => map.remove(entry),
             }
         }
@@ -97,7 +100,7 @@ impl View for MapView {
     fn rebuild(&self) {
         let Ok(mut map) = Map::new(self.matcher) else { return };
         for entry in self.reference.versions().entries() {
-            // A key that can't be read is left out.
+            // An entry that fails to parse is omitted.
             let _ = map.put(entry, self.output);
         }
         retire(self.now.swap(Arc::new(map)));
@@ -125,20 +128,21 @@ impl View for MapView {
     }
 }
 
-/// Patterns of one or more lists as one condition sees them.
+/// The patterns of one or more lists, compiled for one ACL.
 pub struct AclView {
     matcher: &'static str,
     options: matcher::Options,
     references: Vec<Arc<Reference>>,
     now: ArcSwap<Matcher>,
-    /// Held while it is made anew: several lists may change at once.
+    /// Serialises updates, because several lists may change concurrently.
     writing: Mutex<()>,
 }
 
-/// Up to how many patterns are arranged anew after each change, in the structure that is best for a few.
+/// Maximum size of a small pattern set, which is recompiled after each change instead of being
+/// updated incrementally.
 pub(super) const FEW: usize = 64;
 
-/// The number of an entry among those of several lists: of its list, and its own there.
+/// Combines a list's index and an entry's ID into an ID that is unique across lists.
 fn numbered(list: usize, id: u64) -> u64 {
     (list as u64) << 48 | id
 }
@@ -150,10 +154,10 @@ impl fmt::Debug for AclView {
 }
 
 impl AclView {
-    /// Reads lists as patterns of that matcher.
+    /// Compiles the lists' patterns for the given match method.
     ///
     /// # Errors
-    /// A pattern that is none.
+    /// Fails if a pattern is invalid.
     pub fn new(
         references: Vec<Arc<Reference>>,
         matcher: &'static str,
@@ -171,7 +175,7 @@ impl AclView {
         &self.references
     }
 
-    /// The patterns of now.
+    /// Returns the current compiled patterns.
     #[inline]
     pub fn patterns(&self) -> Guard<Arc<Matcher>> {
         self.now.load()
@@ -188,8 +192,8 @@ fn build(references: &[Arc<Reference>], matcher: &str, options: matcher::Options
     Matcher::compile(matcher, &patterns, options)
 }
 
-/// Many patterns, one of which can change without the others. None for a few, and where it takes more to read them than each
-/// alone: operators before numbers, names of hosts.
+/// Builds an incrementally updatable index. Returns `None` for small sets, and for patterns that
+/// cannot be parsed in isolation (integers with operators, host names).
 fn index<'a>(
     lists: impl Iterator<Item = &'a Versions> + Clone,
     matcher: &str,
@@ -236,7 +240,7 @@ impl View for AclView {
 
     fn rebuild(&self) {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
-        // Each entry was checked before.
+        // Every entry has already been validated.
         if let Ok(matcher) = build(&self.references, self.matcher, self.options) {
             let old = self.now.swap(Arc::new(matcher));
             if matches!(*old, Matcher::Many(_)) {
@@ -278,8 +282,8 @@ impl View for AclView {
     }
 }
 
-/// The entry that matches: the longest prefix or narrowest network, otherwise the first. Walks all of them, which is
-/// for commands only.
+/// Returns the matching entry: the longest prefix or most specific network, otherwise the first.
+/// Scans linearly, so it is only for runtime API commands.
 fn best<'a, T>(
     entries: impl Iterator<Item = (&'a str, T)>,
     matcher: &str,
@@ -305,7 +309,7 @@ fn best<'a, T>(
     best.map(|(_, entry)| entry)
 }
 
-/// The key is one for the matcher.
+/// Checks that the key is a valid pattern for the match method.
 fn check_key(matcher: &str, key: &str) -> Result<(), String> {
     let matcher = if matcher == "regm" { "reg" } else { matcher };
     if matcher == "reg" && pattern::parse(key, false).is_some() {
@@ -332,7 +336,7 @@ mod tests {
         Arc::new(Reference::new(Some("a.map"), "", Place { file: "a.cfg".into(), line: 1 }))
     }
 
-    /// Keys that are some for every matcher.
+    /// Generates edits whose keys are valid for every match method.
     fn edits() -> impl Strategy<Value = Vec<(u8, String, String)>> {
         proptest::collection::vec((0..4_u8, "[12]{1,3}", "[a-d]"), 0..30)
     }

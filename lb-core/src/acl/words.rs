@@ -1,8 +1,8 @@
-//! Words between delimiters: `dir` in paths, `dom` in host names.
+//! Delimited substring matching: `-m dir` for paths and `-m dom` for host names.
 
 use haproxy_cfg_parser::raw;
 
-/// Words that a text may contain between delimiters.
+/// Set of patterns that only match between delimiters.
 #[derive(Debug)]
 pub struct Words {
     words: Vec<Box<[u8]>>,
@@ -11,13 +11,14 @@ pub struct Words {
 }
 
 impl Words {
-    /// A set of words; delimiters at their ends are dropped.
+    /// Builds the set, trimming leading and trailing delimiters from each pattern.
     pub fn new(patterns: &[&str], delimiters: &'static [u8], ignore_case: bool) -> Self {
         let words = patterns.iter().map(|pattern| trim(&raw::bytes(pattern), delimiters).into()).collect();
         Self { words, delimiters, ignore_case }
     }
 
-    /// True when one of them stands in the text between delimiters or its ends.
+    /// Returns whether any pattern occurs in the text, bounded by delimiters or the ends of the
+    /// text.
     pub fn any_in(&self, text: &[u8]) -> bool {
         self.words.iter().any(|word| self.is_in(word, text))
     }
@@ -56,7 +57,7 @@ pub(super) fn trim<'a>(mut word: &'a [u8], delimiters: &[u8]) -> &'a [u8] {
 mod tests {
     use super::*;
 
-    /// Read off haproxy 2.6.12.
+    /// The expected results were recorded from HAProxy 2.6.12.
     #[test]
     fn words_stand_between_delimiters() {
         for (word, text, dir, dom) in [

@@ -1,5 +1,7 @@
-//! Regular expressions, of which the first in order that matches counts. Only those are run on a text that find in it a piece
-//! which they need. Beyond the first, they are compiled when they are run, and those of late are kept.
+//! Index of regular expressions, in which the first match in list order wins.
+//!
+//! A regex only runs on a text that contains one of its required literals. Past a fixed number,
+//! regexes are compiled on demand and the most recently used are cached.
 
 use super::parts::{Parts, Where};
 use super::pieces::{pieces, size};
@@ -11,18 +13,19 @@ use smallvec::SmallVec;
 use std::cmp::Reverse;
 use std::sync::{Arc, OnceLock};
 
-/// How many are compiled before they are needed, and stay so.
+/// Number of regexes that are compiled eagerly and never evicted.
 const READY: usize = 256;
-/// How many of the others stay compiled.
+/// Number of cache slots for regexes compiled on demand.
 const KEPT: u64 = 2048;
-/// Expressions with more states are compiled at once, since only that tells whether they are too large.
+/// State count above which a regex is compiled eagerly, because only compilation reveals whether it
+/// exceeds the size limit.
 const LARGE: usize = 5_000;
 
 #[derive(Clone, Debug)]
 pub(super) struct Expressions<T> {
     ignore_case: bool,
     by_piece: Parts<Rule<T>>,
-    /// Expressions that need no piece, by the numbers of their entries.
+    /// Regexes with no required literal, by entry ID.
     others: OrdMap<u64, Rule<T>>,
     count: usize,
     compiled: Arc<Compiled>,
@@ -35,15 +38,15 @@ struct Rule<T> {
     value: T,
 }
 
-/// A place for an expression with the number of its entry.
+/// Cache slot that holds an entry ID and its compiled regex.
 type Slot = ArcSwapOption<(u64, Pattern)>;
 
-/// The expressions that were run last, each where the number of its entry says.
+/// Direct-mapped cache of recently used regexes, indexed by entry ID.
 #[derive(Debug, Default)]
 struct Compiled(OnceLock<Box<[Slot]>>);
 
 impl Compiled {
-    /// Asks the expression of an entry.
+    /// Calls the closure with an entry's regex, compiling and caching it on a miss.
     fn ask<R>(
         &self,
         at: u64,
@@ -74,10 +77,10 @@ impl<T: Clone> Expressions<T> {
         }
     }
 
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     ///
     /// # Errors
-    /// The text is no expression.
+    /// Fails if the text is not a valid regex.
     pub(super) fn put(&mut self, text: &Arc<str>, at: u64, value: T) -> Result<(), String> {
         let pieces = self.pieces(text);
         let ready = if pieces.is_none() || self.count < READY {
@@ -88,7 +91,7 @@ impl<T: Clone> Expressions<T> {
         let pieces = pieces.unwrap_or_default();
         self.forget(&pieces, at);
         let rule = Rule { text: Arc::clone(text), ready, value };
-        // A piece that fewer expressions need rules out more of them.
+        // Index by the rarest literal, which is the most selective.
         match pieces.iter().min_by_key(|piece| (self.by_piece.count(piece), Reverse(piece.len()))) {
             Some(piece) => self.by_piece.put(piece, at, rule),
             None => drop(self.others.insert(at, rule)),
@@ -101,7 +104,7 @@ impl<T: Clone> Expressions<T> {
         self.forget(&self.pieces(text).unwrap_or_default(), at);
     }
 
-    /// Pieces of text that an expression needs; none where only compiling the text tells whether it is an expression.
+    /// Returns the regex's required literals, or `None` if it must be compiled to be validated.
     fn pieces(&self, text: &str) -> Option<Vec<Vec<u8>>> {
         plain::pieces(text).or_else(|| {
             let parsed = pattern::parse(text, self.ignore_case).filter(|parsed| size(parsed) <= LARGE);
@@ -109,7 +112,7 @@ impl<T: Clone> Expressions<T> {
         })
     }
 
-    /// Removes an entry that one of these pieces leads to, or none.
+    /// Removes the entry, whether it is indexed under one of these literals or unindexed.
     fn forget(&mut self, pieces: &[Vec<u8>], at: u64) {
         match pieces.iter().find(|piece| self.by_piece.has(piece, at)) {
             Some(piece) => self.by_piece.remove(piece, at),
@@ -119,7 +122,7 @@ impl<T: Clone> Expressions<T> {
         self.count -= 1;
     }
 
-    /// The entry of the first expression that has an answer.
+    /// Returns the ID and result of the first regex for which the closure returns `Some`.
     pub(super) fn find<'a, R>(
         &'a self,
         text: &[u8],

@@ -1,8 +1,8 @@
-//! Entries that stand at one place of an index.
+//! Buckets of entries that share a key in an index.
 
 use smallvec::SmallVec;
 
-/// Values of entries by their numbers, in that order.
+/// Entry IDs and values, sorted by ID.
 #[derive(Clone, Debug)]
 pub(super) struct Held<T>(SmallVec<[(u64, T); 1]>);
 
@@ -13,7 +13,7 @@ impl<T> Default for Held<T> {
 }
 
 impl<T> Held<T> {
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     pub(super) fn put(&mut self, at: u64, value: T) {
         match self.place(at) {
             Ok(place) => self.0[place].1 = value,
@@ -35,7 +35,7 @@ impl<T> Held<T> {
         self.0.binary_search_by_key(&at, |(at, _)| *at)
     }
 
-    /// The entry that counts where others have the same key.
+    /// Returns the entry with the lowest ID, which takes precedence among duplicates.
     #[inline]
     pub(super) fn first(&self) -> Option<(u64, &T)> {
         self.0.first().map(|(at, value)| (*at, value))

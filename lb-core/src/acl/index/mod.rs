@@ -1,5 +1,7 @@
-//! Many patterns in structures whose look-ups hardly grow with their number, and which change entry by entry. A copy costs nothing
-//! and shares what it has in common with the original: requests look at one while the next is made.
+//! Indexes for large pattern sets, with near-constant lookup time and incremental updates.
+//!
+//! Clones are cheap and share structure with the original, so requests can read one version while
+//! the next is built.
 
 mod expressions;
 mod held;
@@ -23,7 +25,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use whole::Whole;
 
-/// Entries by their patterns. Each has a number, which is its place in their order.
+/// Entries indexed by pattern. Each entry has an ID, which defines their order.
 #[derive(Clone, Debug)]
 pub struct Index<T>(Keys<T>);
 
@@ -37,7 +39,7 @@ enum Keys<T> {
 }
 
 impl<T: Clone> Index<T> {
-    /// An empty one for a matcher; none for a matcher that has no such structure.
+    /// Creates an empty index, or returns `None` if the match method cannot be indexed.
     pub(super) fn new(matcher: &str, ignore_case: bool) -> Option<Self> {
         let parts = |place| Keys::Parts(Parts::new(place, ignore_case));
         Some(Self(match matcher {
@@ -54,10 +56,10 @@ impl<T: Clone> Index<T> {
         }))
     }
 
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     ///
     /// # Errors
-    /// The text is no pattern.
+    /// Fails if the text is not a valid pattern.
     pub(super) fn put(&mut self, text: &Arc<str>, at: u64, value: T) -> Result<(), String> {
         match &mut self.0 {
             Keys::Whole(keys) => keys.put(&bytes(text), at, value),
@@ -69,7 +71,7 @@ impl<T: Clone> Index<T> {
         Ok(())
     }
 
-    /// Removes an entry.
+    /// Removes the entry with this pattern and ID.
     pub(super) fn remove(&mut self, text: &Arc<str>, at: u64) {
         match &mut self.0 {
             Keys::Whole(keys) => keys.remove(&bytes(text), at),
@@ -80,7 +82,8 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// The entry whose pattern matches: that of the longest prefix or the narrowest network, otherwise the first.
+    /// Returns the matching entry: the longest prefix or most specific network, otherwise the
+    /// first.
     #[inline]
     pub(super) fn find(&self, sample: &Sample<'_>) -> Option<(u64, &T)> {
         match &self.0 {
@@ -95,7 +98,8 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// Calls `see` with the number of every entry whose pattern matches. Regular expressions and numbers are not looked at.
+    /// Calls the callback with the ID of every matching entry. Does nothing for regex and integer
+    /// indexes.
     pub(super) fn each(&self, sample: &Sample<'_>, see: &mut dyn FnMut(u64)) {
         let mut all = |held: &Held<T>| {
             held.iter().for_each(|(at, _)| see(at));
@@ -121,7 +125,7 @@ impl<T: Clone> Index<T> {
         }
     }
 
-    /// The value that the first matching expression composes from the text.
+    /// Applies `compose` to the candidate regexes in order and returns the first result.
     pub(super) fn compose(
         &self,
         sample: &Sample<'_>,
@@ -132,7 +136,7 @@ impl<T: Clone> Index<T> {
         keys.find(&text, |pattern, value| compose(pattern, &text, value)).map(|(_, composed)| composed)
     }
 
-    /// True when a pattern matches.
+    /// Returns whether any pattern matches the sample.
     #[inline]
     pub(super) fn matches(&self, sample: &Sample<'_>) -> bool {
         match &self.0 {
@@ -146,7 +150,7 @@ fn text<'a>(sample: &'a Sample<'_>) -> Option<Cow<'a, [u8]>> {
     sample.borrow().cast(Type::Str).map(Sample::into_bytes)
 }
 
-/// The bytes of an entry's text, which are those of the list itself where that is plain.
+/// Returns the bytes of an entry's text, sharing the allocation unless raw bytes must be decoded.
 pub(super) fn bytes(text: &Arc<str>) -> Arc<[u8]> {
     match raw::bytes(text) {
         Cow::Borrowed(_) => Arc::clone(text).into(),

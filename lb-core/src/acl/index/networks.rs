@@ -1,4 +1,4 @@
-//! Networks, of which the narrowest that holds an address counts.
+//! Index of IP networks with longest-prefix matching.
 
 use super::held::Held;
 use crate::acl::cidr::{self, Network};
@@ -9,15 +9,16 @@ use std::net::IpAddr;
 pub(super) struct Networks<T> {
     v4: Family<T>,
     v6: Family<T>,
-    /// IPv4 networks whose mask has holes, by the numbers of their entries: first and last address.
+    /// First and last address of each IPv4 network with a non-contiguous mask, by entry ID.
     odd: OrdMap<u64, (u32, u32, T)>,
 }
 
-/// By the first address, on the left of 128 bits, and the bits that count.
+/// Networks of one address family, keyed by first address (left-aligned in 128 bits) and prefix
+/// length.
 #[derive(Clone, Debug)]
 struct Family<T>(OrdMap<(u128, u32), Held<T>>);
 
-/// Where an entry is kept.
+/// The map and key under which a network is stored.
 enum Place {
     V4(u128, u32),
     V6(u128, u32),
@@ -46,10 +47,10 @@ fn left(address: u32) -> u128 {
 }
 
 impl<T: Clone> Networks<T> {
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     ///
     /// # Errors
-    /// The text is no network.
+    /// Fails if the text is not a valid network.
     pub(super) fn put(&mut self, text: &str, at: u64, value: T) -> Result<(), String> {
         match place(text) {
             Some(Place::V4(low, bits)) => self.v4.0.entry((low, bits)).or_default().put(at, value),
@@ -69,8 +70,8 @@ impl<T: Clone> Networks<T> {
         }
     }
 
-    /// The entry of the narrowest network of the address's family; else of the other, in which an IPv4 address stands mapped,
-    /// and an IPv6 one by the IPv4 one that it carries.
+    /// Returns the most specific network that contains the address. Falls back to the other address
+    /// family, using the IPv4-mapped form or the embedded IPv4 address.
     pub(super) fn find(&self, address: IpAddr) -> Option<(u64, &T)> {
         let v4 = match address {
             IpAddr::V4(address) => Some(address),
@@ -83,7 +84,7 @@ impl<T: Clone> Networks<T> {
         };
         found.or_else(|| {
             let v4 = u32::from(v4?);
-            // Bits that the first and last address have in common are those of the mask.
+            // The mask consists of the bits in which the first and last address agree.
             let held = |(_, (low, high, _)): &(&u64, &(u32, u32, T))| v4 & !(low ^ high) == *low;
             self.odd.iter().find(held).map(|(at, (.., value))| (*at, value))
         })
@@ -91,7 +92,7 @@ impl<T: Clone> Networks<T> {
 }
 
 impl<T: Clone> Networks<T> {
-    /// Calls `see` with the number of every entry whose network holds the address.
+    /// Calls the callback with the ID of every network that contains the address.
     pub(super) fn each(&self, address: IpAddr, see: &mut dyn FnMut(u64)) {
         let (v4, v6) = match address {
             IpAddr::V4(address) => (Some(address), address.to_ipv6_mapped()),
@@ -106,7 +107,7 @@ impl<T: Clone> Networks<T> {
 }
 
 impl<T: Clone> Family<T> {
-    /// Calls `see` with the entries of every network that holds the address, from the narrowest to the widest.
+    /// Calls the callback for every network that contains the address, most specific first.
     fn each(&self, address: u128, bits: u32, see: &mut dyn FnMut(u64)) {
         let mut key = (address, bits);
         while let Some(((low, bits), held)) = self.0.get_prev(&key) {
@@ -131,8 +132,8 @@ impl<T: Clone> Family<T> {
         }
     }
 
-    /// The last network in order that is not behind the address holds it, or tells by the bits that they share how wide one that
-    /// does must be.
+    /// Finds the longest matching prefix. The last network that does not sort after the address
+    /// either contains it, or their common prefix bounds the length for the next search.
     fn find(&self, address: u128, bits: u32) -> Option<(u64, &T)> {
         let mut key = (address, bits);
         loop {

@@ -1,4 +1,4 @@
-//! Numbers and ranges of them, of which the first in order counts.
+//! Index of integers and integer ranges, in which the first match in list order wins.
 
 use super::held::Held;
 use crate::acl::ranges::{Ranges, parse_ranges};
@@ -8,7 +8,7 @@ use std::sync::Arc;
 #[derive(Clone, Debug)]
 pub(super) struct Numbers<T> {
     single: OrdMap<i64, Held<T>>,
-    /// By the numbers of their entries.
+    /// Range patterns by entry ID.
     ranges: OrdMap<u64, (Arc<Ranges<i64>>, T)>,
 }
 
@@ -19,10 +19,10 @@ impl<T> Default for Numbers<T> {
 }
 
 impl<T: Clone> Numbers<T> {
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     ///
     /// # Errors
-    /// The text is no number and no range.
+    /// Fails if the text is neither an integer nor a range.
     pub(super) fn put(&mut self, text: &str, at: u64, value: T) -> Result<(), String> {
         match text.parse() {
             Ok(number) => self.single.entry(number).or_default().put(at, value),

@@ -1,19 +1,19 @@
-//! Keys that texts begin or end with, or contain.
+//! Index for prefix, suffix and substring matching.
 
 use super::held::Held;
 use super::trie::Trie;
 use crate::acl::words;
 
-/// Where in a text a key stands.
+/// Position in the text at which a key must occur.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Where {
-    /// At its beginning; the longest counts.
+    /// At the start. The longest match wins.
     Beginning,
-    /// At its end; as of all below, the first in order counts.
+    /// At the end. The first match in list order wins.
     End,
-    /// Anywhere.
+    /// At any position. The first match in list order wins.
     Anywhere,
-    /// Between these delimiters, or its ends.
+    /// Bounded by these delimiters or the ends of the text. The first match in list order wins.
     Between(&'static [u8]),
 }
 
@@ -29,7 +29,7 @@ impl<T: Clone> Parts<T> {
         Self { keys: Trie::default(), place, ignore_case }
     }
 
-    /// A key as it is kept.
+    /// Normalises a key for storage: trims, reverses and lowercases it as needed.
     fn key(&self, key: &[u8]) -> Vec<u8> {
         let mut key = match self.place {
             Where::Between(delimiters) => words::trim(key, delimiters).to_vec(),
@@ -44,7 +44,7 @@ impl<T: Clone> Parts<T> {
         key
     }
 
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     pub(super) fn put(&mut self, key: &[u8], at: u64, value: T) {
         self.keys.put(&self.key(key), at, value);
     }
@@ -53,22 +53,22 @@ impl<T: Clone> Parts<T> {
         self.keys.remove(&self.key(key), at);
     }
 
-    /// How many entries a key has.
+    /// Returns the number of entries with this key.
     pub(super) fn count(&self, key: &[u8]) -> usize {
         self.keys.get(&self.key(key)).map_or(0, Held::len)
     }
 
-    /// The key has that entry.
+    /// Returns whether the given entry is stored under this key.
     pub(super) fn has(&self, key: &[u8], at: u64) -> bool {
         self.keys.get(&self.key(key)).is_some_and(|held| held.has(at))
     }
 
-    /// True when the text has any of the keys.
+    /// Returns whether any key matches the text.
     pub(super) fn any(&self, text: &[u8]) -> bool {
         self.each(text, &mut |_| true)
     }
 
-    /// The entry that counts.
+    /// Returns the matching entry with the highest precedence.
     pub(super) fn find(&self, text: &[u8]) -> Option<(u64, &T)> {
         let longest = matches!(self.place, Where::Beginning);
         let mut best: Option<(u64, &T)> = None;
@@ -82,7 +82,8 @@ impl<T: Clone> Parts<T> {
         best
     }
 
-    /// Calls `found` with the entries of each key that the text has, until it says true; then this is true.
+    /// Calls `found` with the entries of each matching key. Stops and returns true as soon as
+    /// `found` does.
     #[inline]
     pub(super) fn each<'a>(&'a self, text: &[u8], found: &mut impl FnMut(&'a Held<T>) -> bool) -> bool {
         let fold = |byte: &u8| if self.ignore_case { byte.to_ascii_lowercase() } else { *byte };

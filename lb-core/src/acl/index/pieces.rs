@@ -1,8 +1,8 @@
-//! Pieces of text without which an expression does not match: what tells, without running it, that it does not.
+//! Extraction of required literals, which can rule out a regex match without running the regex.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 
-/// The literal pieces that are in whatever an expression matches, in small letters.
+/// Returns the lowercased literals that every match of the regex must contain.
 pub(super) fn pieces(expression: &Hir) -> Vec<Vec<u8>> {
     let mut pieces = Pieces::default();
     pieces.read(expression);
@@ -45,7 +45,7 @@ impl Pieces {
     }
 }
 
-/// The letter that a class has in both cases, and nothing else.
+/// Returns the lowercase letter if the class consists of exactly one letter in both cases.
 fn letter(class: &Class) -> Option<u8> {
     let Class::Bytes(class) = class else { return None };
     match class.ranges() {
@@ -57,7 +57,7 @@ fn letter(class: &Class) -> Option<u8> {
     }
 }
 
-/// How many states an expression has, about.
+/// Estimates the number of automaton states of a regex.
 pub(super) fn size(hir: &Hir) -> usize {
     match hir.kind() {
         HirKind::Empty | HirKind::Look(_) | HirKind::Class(_) => 1,

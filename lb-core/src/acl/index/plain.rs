@@ -1,8 +1,9 @@
-//! Expressions as most lists have them, read without a parser: thousands of them begin a list in the time that it takes to read
-//! hundreds with one.
+//! Fast path for the simple regexes that make up most lists. Skipping the full parser loads them
+//! about ten times faster.
 
-/// The pieces of an expression that has nothing but text, dots, simple classes and `*`, `+` and `?` behind these. Such a one is
-/// right; none for others, which may be as well.
+/// Returns the required literals of a regex made only of text, dots, simple classes and the
+/// quantifiers `*`, `+` and `?`. Such a regex is always valid. Returns `None` for any other regex,
+/// valid or not.
 pub(super) fn pieces(expression: &str) -> Option<Vec<Vec<u8>>> {
     let (mut pieces, mut piece) = (Vec::new(), Vec::new());
     let mut end = |piece: &mut Vec<u8>| {
@@ -38,7 +39,7 @@ pub(super) fn pieces(expression: &str) -> Option<Vec<Vec<u8>>> {
         let repeated = rest.bytes().next().filter(|byte| matches!(byte, b'*' | b'+' | b'?'));
         if repeated.is_some() {
             rest = rest.get(1..)?;
-            // A second sign could make the repetition lazy or possessive.
+            // A second quantifier could make the repetition lazy or possessive.
             if rest.starts_with(['*', '+', '?']) {
                 return None;
             }
@@ -56,7 +57,8 @@ pub(super) fn pieces(expression: &str) -> Option<Vec<Vec<u8>>> {
     Some(pieces)
 }
 
-/// The length of a class of letters, digits, their usual ranges and a few signs.
+/// Returns the length of a simple class: letters, digits, their full ranges and a few punctuation
+/// characters.
 fn class(text: &str) -> Option<usize> {
     let end = text.find(']')?;
     let mut inside = text.get(1..end)?;
@@ -68,7 +70,7 @@ fn class(text: &str) -> Option<usize> {
         let range = ["a-z", "A-Z", "0-9"].iter().any(|range| inside.starts_with(range));
         let single = first.is_ascii_alphanumeric() || matches!(first, b'/' | b'.' | b'_');
         let rest = inside.get(if range { 3 } else { 1 }..)?;
-        // Any other dash is one for the parser.
+        // Leave any other use of a dash to the full parser.
         if !(range || single) || rest.starts_with('-') {
             return None;
         }
@@ -93,7 +95,7 @@ mod tests {
             if let Some(found) = pieces(&text) {
                 let expression = pattern::parse(&text, false);
                 prop_assert!(expression.is_some(), "{} is wrong", text);
-                // The parser joins the pieces around a class of one letter.
+                // The full parser merges the literals around a single-letter class.
                 let expected = expression.map(|expression| parsed(&expression)).unwrap_or_default();
                 let known = |piece: &Vec<u8>| expected.iter().any(|all| memmem::find(all, piece).is_some());
                 prop_assert!(found.iter().all(known), "{} {:?} {:?}", text, found, expected);

@@ -1,5 +1,5 @@
-//! A tree of strings that finds all those a text begins with in one walk. Copies share what they have in common, so that a
-//! change of one string costs what its own path costs, and leaves whoever looks at a copy alone.
+//! Persistent radix trie that finds all prefixes of a text in one traversal. Clones share nodes, so
+//! a change copies only the path to its key and does not affect readers of a clone.
 
 use super::held::Held;
 use smallvec::SmallVec;
@@ -10,11 +10,11 @@ pub(super) struct Trie<T>(Arc<Node<T>>);
 
 #[derive(Clone, Debug)]
 struct Node<T> {
-    /// The bytes that lead here from the node above.
+    /// Bytes on the edge from the parent node.
     label: SmallVec<[u8; 16]>,
-    /// The entries whose key ends here.
+    /// Entries whose key ends at this node.
     held: Held<T>,
-    /// The nodes below, by the first byte of their labels.
+    /// Child nodes, sorted by the first byte of their label.
     next: Vec<(u8, Arc<Node<T>>)>,
 }
 
@@ -38,7 +38,8 @@ impl<T> Node<T> {
     }
 }
 
-/// Keys may lie within one another as deep as they are long: what is below a node is dropped one by one, not by recursion.
+/// Drops descendants iteratively to avoid a stack overflow: the trie can be as deep as its keys are
+/// long.
 impl<T> Drop for Node<T> {
     fn drop(&mut self) {
         let mut rest = std::mem::take(&mut self.next);
@@ -51,8 +52,8 @@ impl<T> Drop for Node<T> {
 }
 
 impl<T> Trie<T> {
-    /// Calls `found` with the length and the entries of each key that a text begins with, the shortest first, until it says
-    /// true; then this is true.
+    /// Calls `found` with the length and entries of each key that is a prefix of the text, shortest
+    /// first. Stops and returns true as soon as `found` does.
     #[inline]
     pub(super) fn beginnings<'a>(
         &'a self,
@@ -74,7 +75,7 @@ impl<T> Trie<T> {
         }
     }
 
-    /// The entries of a key.
+    /// Returns the entries stored under this key.
     pub(super) fn get(&self, key: &[u8]) -> Option<&Held<T>> {
         let mut of_key = None;
         self.beginnings(key.iter().copied(), |length, held| {
@@ -86,7 +87,7 @@ impl<T> Trie<T> {
 }
 
 impl<T: Clone> Trie<T> {
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     pub(super) fn put(&mut self, key: &[u8], at: u64, value: T) {
         let (mut node, mut rest) = (Arc::make_mut(&mut self.0), key);
         while let Some(first) = rest.first() {
@@ -105,11 +106,11 @@ impl<T: Clone> Trie<T> {
         node.held.put(at, value);
     }
 
-    /// Removes an entry, and what led to nothing else.
+    /// Removes an entry and prunes the nodes that only led to it.
     pub(super) fn remove(&mut self, key: &[u8], at: u64) {
         let Some(held) = self.get(key).filter(|held| held.has(at)) else { return };
         let leaf = held.len() == 1 && self.is_leaf(key);
-        // The last node on the way that is needed without this entry, by the length of what leads to it.
+        // Key offset of the deepest node on the path that is still needed after the removal.
         let keep = if leaf { self.last_fork(key) } else { key.len() };
         let (mut node, mut length) = (Arc::make_mut(&mut self.0), 0);
         while length < keep {
@@ -137,7 +138,7 @@ impl<T: Clone> Trie<T> {
         self.way(key).filter(needed).last().map_or(0, |(length, _)| length)
     }
 
-    /// The nodes that lead to a key that is there, with the length of what leads to each.
+    /// Iterates over the nodes on the path to an existing key, each with its key offset.
     fn way<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = (usize, &'a Node<T>)> {
         std::iter::successors(Some((0, &*self.0)), |(length, node)| {
             let below = node.below(*key.get(*length)?)?;
@@ -147,7 +148,8 @@ impl<T: Clone> Trie<T> {
 }
 
 impl<T: Clone> Node<T> {
-    /// Puts a node for the first bytes of the label above what this one was.
+    /// Splits this node into a parent labelled with the first `common` bytes and a child with the
+    /// rest.
     fn split(&mut self, common: usize) {
         let (label, rest) = self.label.split_at(common);
         let mut above = Self::new(label);
@@ -206,7 +208,7 @@ mod tests {
             (1..=key.len()).step_by(2).for_each(|length| trie.remove(&key[..length], 1));
             assert!(trie.0.next.is_empty() && copy.get(&key[..1]).is_some());
         };
-        // With so small a stack, each recursion would show.
+        // The small stack overflows if any operation is recursive.
         std::thread::Builder::new().stack_size(64 << 10).spawn(deep).unwrap().join().unwrap();
     }
 }

@@ -1,4 +1,4 @@
-//! Whole texts: a plain hash, and what changed since it was made.
+//! Index for exact matching: a plain hash map with an overlay of later changes.
 
 use super::held::Held;
 use crate::acl::strings::Fold;
@@ -6,20 +6,20 @@ use foldhash::fast::RandomState;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// A hash whose copies share what they have in common.
+/// Persistent hash map, whose clones share structure.
 type Changes<T> = imbl::GenericHashMap<Arc<[u8]>, Held<T>, RandomState, imbl::shared_ptr::DefaultSharedPtr>;
 
-/// How many changes there may be, at least, before they are joined with the rest.
+/// Minimum size that the overlay reaches before it is merged into the base map.
 const CHANGES: usize = 1024;
 
 #[derive(Clone, Debug)]
 pub(super) struct Whole<T> {
-    /// All entries but the changed ones. Entries are added here as long as no copy shares the table.
+    /// Base map, which the overlay overrides. Modified in place as long as no clone shares it.
     base: Arc<HashMap<Arc<[u8]>, Held<T>, RandomState>>,
-    /// The keys of which the entries are others now, or none.
+    /// Overlay of keys whose entries have changed. An empty bucket marks a deleted key.
     changes: Changes<T>,
     ignore_case: bool,
-    /// No longer key was ever there.
+    /// Length of the longest key ever inserted.
     longest: usize,
 }
 
@@ -28,7 +28,7 @@ impl<T: Clone> Whole<T> {
         Self { base: Arc::default(), changes: Changes::default(), ignore_case, longest: 0 }
     }
 
-    /// Adds an entry, or gives it another value.
+    /// Inserts an entry or updates its value.
     pub(super) fn put(&mut self, key: &Arc<[u8]>, at: u64, value: T) {
         self.longest = self.longest.max(key.len());
         self.change(key, |held| held.put(at, value));
@@ -48,7 +48,7 @@ impl<T: Clone> Whole<T> {
         let mut held = self.held(&key).cloned().unwrap_or_default();
         change(&mut held);
         self.changes.insert(key, held);
-        // Each change pays for its part of the copy.
+        // A threshold proportional to the base map amortises the cost of copying it.
         if self.changes.len() > CHANGES.max(self.base.len() / 4) {
             let mut base = HashMap::clone(&self.base);
             base.extend(std::mem::take(&mut self.changes));
@@ -63,7 +63,7 @@ impl<T: Clone> Whole<T> {
         changed.or_else(|| self.base.get(key))
     }
 
-    /// The entries with that text as their key.
+    /// Returns the entries whose key equals the text.
     #[inline]
     pub(super) fn entries(&self, text: &[u8]) -> Option<&Held<T>> {
         if text.len() > self.longest {
