@@ -1,4 +1,4 @@
-//! Caches of small responses (manual 6.2): in memory, shared by all threads.
+//! In-memory caches for small responses, shared by all threads (HAProxy manual 6.2).
 
 mod object;
 mod policy;
@@ -20,23 +20,24 @@ use std::time::{Duration, Instant};
 use store::Store;
 use vary::Selectors;
 
-/// `max-age` where the section has none.
+/// Default `max-age`, in seconds.
 const MAX_AGE: u64 = 60;
-/// `max-secondary-entries` where the section has none.
+/// Default `max-secondary-entries`.
 const VARIANTS: u64 = 10;
-/// Objects take their place in blocks of that size, as in HAProxy.
+/// Object sizes are rounded up to blocks of this many bytes, as in HAProxy.
 const BLOCK: usize = 1024;
 
-/// A cache.
+/// A response cache, declared by a `cache` section.
 #[derive(Debug)]
 pub struct Cache {
-    /// The section.
+    /// Settings from the `cache` section.
     pub spec: model::Cache,
     store: Mutex<Store>,
 }
 
 impl Cache {
-    /// The caches of a configuration; one whose section says what it said goes on.
+    /// Creates the caches of a configuration, reusing each previous cache whose settings are
+    /// unchanged.
     pub(crate) fn all(config: &model::Config, previous: &[Arc<Self>]) -> Vec<Arc<Self>> {
         let known = |spec: &model::Cache| {
             let same = |known: &&Arc<Self>| {
@@ -60,23 +61,23 @@ impl Cache {
         usize::try_from(self.spec.total_max_size.unwrap_or(0)).unwrap_or(usize::MAX)
     }
 
-    /// The longest body that is kept.
+    /// Returns the maximum size of a cacheable body.
     pub(crate) fn largest(&self) -> usize {
         let said = self.spec.max_object_size.and_then(|size| usize::try_from(size).ok());
         said.unwrap_or(self.size() / 256)
     }
 
-    /// How long an object may stay at most.
+    /// Returns the maximum time that an object may stay cached.
     pub(crate) fn max_age(&self) -> Duration {
         Duration::from_secs(self.spec.max_age.unwrap_or(MAX_AGE))
     }
 
-    /// Responses that differ by request headers are kept.
+    /// Returns whether responses with a `Vary` header are cached (`process-vary`).
     pub(crate) fn varies(&self) -> bool {
         self.spec.process_vary.unwrap_or(false)
     }
 
-    /// The object that answers the exchange's request.
+    /// Returns a fresh object that matches the exchange's request.
     pub(crate) fn find(&self, key: &Key, exchange: &Exchange) -> Option<Arc<Object>> {
         let now = Instant::now();
         let store = self.lock();
@@ -85,7 +86,8 @@ impl Cache {
         store.variants(key).iter().rev().find(fits).cloned()
     }
 
-    /// Keeps an object, in the place of one that answers the same requests. The oldest go where there is no room.
+    /// Stores an object, replacing any with the same key and variant. Evicts the oldest objects if
+    /// the cache is full.
     pub(crate) fn put(&self, draft: Draft, body: Bytes) {
         let object = draft.finish(body);
         if object.size() > self.size() {
@@ -95,12 +97,12 @@ impl Cache {
         self.lock().insert(object, most, self.size());
     }
 
-    /// Forgets what is kept for a key: a request has changed it.
+    /// Invalidates all variants of a key after a request has modified the resource.
     pub(crate) fn forget(&self, key: &Key) {
         self.lock().remove_if(key, |_| true);
     }
 
-    /// The objects that there are, and the blocks that are free.
+    /// Returns the cached objects and the number of free blocks.
     pub fn content(&self) -> (Vec<Arc<Object>>, usize) {
         let store = self.lock();
         let free = self.size().saturating_sub(store.used()) / BLOCK;
@@ -118,23 +120,24 @@ impl Cache {
 pub struct Caching {
     pub(crate) cache: Arc<Cache>,
     pub(crate) key: Key,
-    /// The response may be stored.
+    /// Whether the request allows its response to be stored.
     pub(crate) is_plain: bool,
-    /// The request may neither use nor fill any cache.
+    /// Whether the request must bypass all caches, for both lookup and storage.
     pub(crate) is_private: bool,
-    /// The response, to be kept once its body is whole.
+    /// Response to store once its body is complete.
     pub(crate) draft: Option<Box<Draft>>,
-    /// The object that answers the request unless a later rule intercepts it.
+    /// Cached object to respond with, unless a later rule intercepts the request.
     pub(crate) hit: Option<Arc<Object>>,
-    /// Request headers as the lookup saw them; later rules may change the request.
+    /// Request headers at the time of the lookup; later rules may change the request.
     selectors: Selectors,
 }
 
 impl Caching {
-    /// Captures the cache key of a request. Returns `None` if the request names no host.
+    /// Captures the cache key of a request. Returns `None` if the request has no host.
     pub(crate) fn new(cache: &Arc<Cache>, exchange: &Exchange) -> Option<Self> {
         let request = &exchange.request;
-        // Servers may answer each scheme differently. As in HAProxy, a target without one is `https`.
+        // Responses may differ by scheme. As in HAProxy, a target without a scheme counts as
+        // `https`.
         let target = request.target();
         let origin = target.get(..path_start(target)).unwrap_or_default();
         let scheme: &[u8] = match memchr::memmem::find(origin, b"://") {
@@ -160,7 +163,7 @@ impl Caching {
 pub(crate) struct Hit(pub(crate) Arc<Object>);
 
 impl Hit {
-    /// As logs and `res.cache_hit` know it.
+    /// Service name shown in logs and checked by `res.cache_hit`.
     pub(crate) const NAME: &'static str = "<CACHE>";
 }
 

@@ -1,4 +1,4 @@
-//! A response that is kept.
+//! Cached responses.
 
 use super::BLOCK;
 use super::vary::Vary;
@@ -8,23 +8,23 @@ use bytes::Bytes;
 use std::sync::LazyLock;
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// Host, path and query.
+/// Cache key: scheme, host, path and query.
 pub(crate) type Key = Box<[u8]>;
 
 static NONE_MATCH: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"if-none-match"));
 static MODIFIED_SINCE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"if-modified-since"));
 
-/// A response whose body is on its way.
+/// A cacheable response whose body is still being received.
 #[derive(Debug)]
 pub(crate) struct Draft {
     pub(super) key: Key,
     pub(super) vary: Vary,
     pub(super) headers: Vec<(HeaderKey, Vec<u8>)>,
-    /// `ETag` without its weakness.
+    /// `ETag` without the weak prefix `W/`.
     pub(super) tag: Option<Vec<u8>>,
-    /// `Last-Modified`, else `Date`, in seconds since 1970.
+    /// `Last-Modified`, or else `Date`, as a Unix timestamp.
     pub(super) modified: Option<i64>,
-    /// How old it was when it came.
+    /// Age of the response when it was received.
     pub(super) age: Duration,
     pub(super) stays: Duration,
 }
@@ -38,9 +38,9 @@ pub struct Object {
     pub(super) tag: Option<Vec<u8>>,
     pub(super) modified: Option<i64>,
     pub(super) body: Bytes,
-    /// When it was made, as its age had it.
+    /// Time at which the response was generated, derived from its initial age.
     made: Instant,
-    /// When it is no longer used.
+    /// Time at which the object becomes stale.
     pub(super) expires: Instant,
 }
 
@@ -53,7 +53,7 @@ impl Draft {
     }
 }
 
-/// A tag without its weakness: both kinds name the same answer to a GET.
+/// Strips the `W/` prefix from an entity tag, because GET uses weak comparison.
 pub(super) fn opaque(tag: &[u8]) -> &[u8] {
     tag.strip_prefix(b"W/").unwrap_or(tag)
 }
@@ -66,7 +66,7 @@ pub(super) fn date(text: &[u8]) -> Option<i64> {
 }
 
 impl Object {
-    /// Bytes that it takes.
+    /// Returns the memory used, in bytes, rounded up to whole blocks.
     pub fn size(&self) -> usize {
         let header = |(name, value): &(HeaderKey, Vec<u8>)| {
             size_of::<(HeaderKey, Vec<u8>)>() + name.name().len() + value.len()
@@ -77,24 +77,24 @@ impl Object {
         (own + head + self.body.len()).div_ceil(BLOCK) * BLOCK
     }
 
-    /// Bytes of the body.
+    /// Returns the body length in bytes.
     pub fn length(&self) -> usize {
         self.body.len()
     }
 
-    /// How old it is.
+    /// Returns the time since the response was generated.
     pub fn age(&self) -> Duration {
         self.made.elapsed()
     }
 
-    /// Seconds until it ends; below zero it has.
+    /// Returns the seconds until expiry; negative once the object has expired.
     pub fn left(&self) -> i64 {
         let now = Instant::now();
         let ahead = self.expires.saturating_duration_since(now).as_secs().cast_signed();
         ahead - now.saturating_duration_since(self.expires).as_secs().cast_signed()
     }
 
-    /// The client has it already (RFC 9110 13.1).
+    /// Returns whether the request's preconditions call for a 304 response (RFC 9110 13.1).
     pub(super) fn is_known(&self, request: &Headers) -> bool {
         if request.contains(&NONE_MATCH) {
             let is_own =

@@ -1,4 +1,5 @@
-//! Which requests a cache may answer, and which responses it may keep (RFC 9111 3).
+//! Rules for which requests may be served from a cache and which responses may be stored (RFC 9111
+//! 3).
 
 use super::object::{Draft, date, opaque};
 use super::vary::Vary;
@@ -17,16 +18,16 @@ static EXPIRES: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"expires"
 static MODIFIED: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"last-modified"));
 static PRAGMA: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"pragma"));
 
-/// What a request lets a cache do.
+/// Cache operations that a request permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Leave {
-    /// Answer it.
+    /// Whether the request may be served from the cache.
     pub(crate) answer: bool,
-    /// Keep its response.
+    /// Whether the response may be stored.
     pub(crate) keep: bool,
 }
 
-/// How long a response may be kept.
+/// Initial age and remaining freshness lifetime of a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Lifetime {
     age: Duration,
@@ -38,7 +39,8 @@ fn elements(value: &[u8]) -> impl Iterator<Item = &[u8]> {
     value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii)
 }
 
-/// Returns the arguments of every `Cache-Control` directive called `name`; empty where it has none.
+/// Returns the argument of every `Cache-Control` directive called `name`, or an empty slice for a
+/// directive without one.
 fn arguments<'a>(headers: &'a Headers, name: &'a str) -> impl Iterator<Item = &'a [u8]> {
     headers.values_of(HeaderId::CacheControl).flat_map(elements).filter_map(move |directive| {
         let (head, rest) = directive.split_at_checked(name.len())?;
@@ -70,7 +72,7 @@ fn seconds(headers: &Headers, name: &str) -> Option<u64> {
     arguments(headers, name).map(|text| delta_seconds(text).unwrap_or(0)).min()
 }
 
-/// Decides whether a cache may answer the request and store its response.
+/// Decides whether the request may be served from a cache and whether its response may be stored.
 pub(crate) fn may_use(exchange: &Exchange) -> Leave {
     let request = &exchange.request;
     let headers = &request.headers;

@@ -26,7 +26,7 @@ impl Default for Store {
 }
 
 impl Store {
-    /// References that the store holds to each object.
+    /// Number of `Arc` references that the store holds to each object.
     pub(super) const REFERENCES: usize = 2;
 
     pub(super) fn used(&self) -> usize {
@@ -41,8 +41,9 @@ impl Store {
         self.variants.values().flatten()
     }
 
-    /// Adds an object in place of an equivalent one, then evicts the oldest until `capacity` bytes
-    /// suffice. Drops the object if its key already has `max_variants` other variants.
+    /// Inserts an object, replacing an equivalent one, then evicts the oldest objects until the
+    /// total size is within `capacity` bytes. Drops the object if its key already has
+    /// `max_variants` other variants.
     pub(super) fn insert(&mut self, object: Object, max_variants: usize, capacity: usize) {
         let now = Instant::now();
         self.remove_if(&object.key, |other| other.expires <= now || other.vary == object.vary);

@@ -1,4 +1,4 @@
-//! `Vary`: by which request headers responses to one address differ (RFC 9110 12.5.5).
+//! `Vary` handling: the request headers that select among responses for one URI (RFC 9110 12.5.5).
 
 use crate::http::header::list_elements;
 use crate::http::{HeaderId, HeaderKey, Headers};
@@ -9,7 +9,7 @@ static ENCODING: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"content
 static ORIGIN: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"origin"));
 static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
 
-/// Codings that are told apart; responses in others are not kept.
+/// Recognised content codings. A response that varies by encoding and uses any other is not cached.
 const KNOWN: [&[u8]; 12] = [
     b"aes128gcm",
     b"br",
@@ -25,7 +25,7 @@ const KNOWN: [&[u8]; 12] = [
     b"dcb",
 ];
 
-/// The request headers that a stored response may depend on, all lines of each.
+/// All `Referer` and `Origin` lines of a request, on which a stored response may depend.
 #[derive(Debug, Default)]
 pub(super) struct Selectors(Option<(Values, Values)>);
 
@@ -42,9 +42,9 @@ impl Selectors {
 /// Conditions that a request must meet to receive a stored response.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Vary {
-    /// Codings that the client takes, in lower case.
+    /// Content codings that the client must accept, in lowercase.
     codings: Option<Vec<Vec<u8>>>,
-    /// The values of `Referer` and `Origin`.
+    /// Required values of `Referer` and `Origin`.
     referer: Option<Vec<Vec<u8>>>,
     origin: Option<Vec<Vec<u8>>>,
 }
@@ -70,7 +70,7 @@ impl Vary {
         lines.map(|line| size_of_val(line) + line.len()).sum()
     }
 
-    /// Returns true if the response may answer this request.
+    /// Returns whether the stored response may be served for this request.
     pub(super) fn fits(&self, request: &Headers) -> bool {
         self.referer.as_ref().is_none_or(|lines| request.values_of(HeaderId::Referer).eq(lines))
             && self.origin.as_ref().is_none_or(|lines| request.values(&ORIGIN).eq(lines))
@@ -78,7 +78,7 @@ impl Vary {
     }
 }
 
-/// The codings of a response.
+/// Returns the content codings of a response, or `None` if any is unrecognised.
 fn codings(response: &Headers) -> Option<Vec<Vec<u8>>> {
     let all: Vec<Vec<u8>> =
         response.values(&ENCODING).flat_map(list_elements).map(<[u8]>::to_ascii_lowercase).collect();
@@ -89,9 +89,10 @@ fn codings(response: &Headers) -> Option<Vec<Vec<u8>>> {
     }
 }
 
-/// The client takes a coding: it names it, or any, or it is none at all and not refused.
+/// Returns whether `Accept-Encoding` allows the coding, by name or through `*`. `identity` is
+/// allowed unless explicitly refused.
 fn takes(request: &Headers, coding: &[u8]) -> bool {
-    // A client that says nothing takes anything (RFC 9110 12.5.3).
+    // Without `Accept-Encoding`, any coding is acceptable (RFC 9110 12.5.3).
     if !request.contains(&ACCEPT) {
         return true;
     }

@@ -1,4 +1,4 @@
-//! The aliases of log formats (manual 8.2.6): one row each.
+//! Table of log-format aliases such as `%ci` (HAProxy manual 8.2.6).
 
 use super::captures::{braces, each, list};
 use super::date::{self, Form};
@@ -11,18 +11,18 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 use std::time::SystemTime;
 
-/// The type of an alias, for JSON and CBOR.
+/// Value type of an alias in JSON and CBOR output.
 #[derive(Clone, Copy)]
 pub(super) enum Kind {
     Text,
     Number,
-    /// Several texts.
+    /// A list of strings, produced by the given function.
     List(fn(&Render<'_>) -> Vec<Vec<u8>>),
 }
 
-/// An alias; `write` says whether it wrote anything that counts as a word.
+/// Definition of a log-format alias. `write` returns false if the field is omitted altogether.
 pub(super) struct Row {
-    /// Without `%`.
+    /// Alias name without the leading `%`.
     pub(super) name: &'static str,
     pub(super) kind: Kind,
     pub(super) write: fn(&Render<'_>, &mut Vec<u8>) -> bool,
@@ -34,7 +34,7 @@ macro_rules! rows {
     };
 }
 
-/// Aliases of texts, but for captured headers.
+/// String-valued aliases, except those for captured headers.
 const TEXTS: &[Row] = rows! { Kind::Text;
     "ci" => |r, out| client_host(r, r.exchange.src(), out);
     "fi" => |r, out| client_host(r, r.exchange.dst(), out);
@@ -95,7 +95,7 @@ const TEXTS: &[Row] = rows! { Kind::Text;
     "OG" => |r, out| r.text(if is_unread(r) { b"sess_error" } else { b"txn_close" }, out);
 };
 
-/// Aliases of numbers.
+/// Numeric aliases.
 const NUMBERS: &[Row] = rows! { Kind::Number;
     "cp" => |r, out| client_port(r, r.exchange.src(), out);
     "fp" => |r, out| client_port(r, r.exchange.dst(), out);
@@ -164,8 +164,8 @@ const NUMBERS: &[Row] = rows! { Kind::Number;
     "pid" => |r, out| r.number_or_hex(process::facts().pid, 4, out);
 };
 
-/// Captured headers are no word at all where a frontend captures none or nothing could be read as a request, so the
-/// space after them goes too.
+/// Aliases for captured headers. The field and its trailing space are omitted if the frontend
+/// captures no headers or no request could be parsed.
 const CAPTURES: &[Row] = &[
     Row {
         name: "hr",
@@ -201,7 +201,7 @@ const CAPTURES: &[Row] = &[
     },
 ];
 
-/// A total, behind a sign that more may have come since where lines are written early (`option logasap`).
+/// Writes a total, prefixed with `+` under `option logasap` because it may still grow.
 fn so_far(render: &Render<'_>, total: impl itoa::Integer, out: &mut Vec<u8>) {
     if render.exchange.frontend.options.logasap {
         out.push(b'+');
@@ -213,18 +213,19 @@ fn slots<T>(render: &Render<'_>, declared: &[T]) -> usize {
     if is_unread(render) { 0 } else { declared.len() }
 }
 
-/// Nothing could be read as a request.
+/// Returns whether the frontend is in HTTP mode and no request could be parsed.
 fn is_unread(render: &Render<'_>) -> bool {
     let exchange = render.exchange;
     exchange.frontend.mode == Mode::Http && exchange.request.original_line().is_empty()
 }
 
-/// The row of an alias. Names are looked up at load only.
+/// Finds an alias by name. The linear search only runs while loading the configuration.
 pub(super) fn row(name: &str) -> Option<&'static Row> {
     TEXTS.iter().chain(NUMBERS).chain(CAPTURES).find(|row| row.name == name)
 }
 
-/// A client on a unix socket has the name `unix` and its listener's number for a port.
+/// Writes the client's IP address. A client on a UNIX socket is logged as `unix`, with its
+/// listener's ID as the port.
 fn client_host(render: &Render<'_>, address: Option<SocketAddr>, out: &mut Vec<u8>) {
     match address {
         Some(_) => render.ip(address, out),
@@ -273,15 +274,15 @@ fn with_millis(time: SystemTime, form: Form, out: &mut Vec<u8>) {
     date::push_padded(micros / 1000, 3, out);
 }
 
-/// A captured cookie is `-` where there is none, whatever the flags but `+Q`.
+/// Writes a captured cookie. A missing one is logged as `-`, or as `""` with `+Q`.
 fn cookie(render: &Render<'_>, value: Option<&[u8]>, out: &mut Vec<u8>) {
     render.text(value.unwrap_or_default(), out);
 }
 
-/// As much of a request line as logs show (`tune.http.logurilen` less its end).
+/// Maximum logged length of a request line (`tune.http.logurilen` minus the terminator).
 const LONGEST_LINE: usize = 1023;
 
-/// Part of the request line as received; `<BADREQ>` where there was none that could be read.
+/// Writes part of the original request line, or `<BADREQ>` if none could be parsed.
 #[inline]
 fn line(render: &Render<'_>, out: &mut Vec<u8>, part: fn(&[u8]) -> &[u8]) {
     let line = render.exchange.request.original_line();
@@ -299,7 +300,7 @@ fn before_query(uri: &[u8]) -> &[u8] {
     uri.get(..memchr::memchr(b'?', uri).unwrap_or(uri.len())).unwrap_or_default()
 }
 
-/// What follows scheme and authority of an absolute URI.
+/// Strips the scheme and authority from an absolute URI.
 fn path_only(uri: &[u8]) -> &[u8] {
     match memchr::memmem::find(uri, b"://") {
         Some(at) if uri.first() != Some(&b'/') => {

@@ -1,4 +1,5 @@
-//! The formats that options choose (manual 8.2.1 to 8.2.4), by their format strings.
+//! Built-in log formats such as `option httplog`, defined by their format strings (HAProxy manual
+//! 8.2.1 to 8.2.4).
 
 use haproxy_cfg_parser::model::{Call, Expr, FormatFlags, FormatPart, LogFormat, Place};
 use haproxy_cfg_parser::tables::format;
@@ -6,26 +7,26 @@ use haproxy_cfg_parser::tables::format;
 /// A built-in format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Builtin {
-    /// `option httplog`.
+    /// Format of `option httplog`.
     Http,
-    /// `option httpslog`.
+    /// Format of `option httpslog`.
     Https,
-    /// `option httplog clf`.
+    /// Format of `option httplog clf`.
     Clf,
-    /// `option tcplog`.
+    /// Format of `option tcplog`.
     Tcp,
-    /// `option tcplog clf`.
+    /// Format of `option tcplog clf`.
     TcpClf,
-    /// No option in `mode http`.
+    /// Default format in `mode http`.
     DefaultHttp,
-    /// No option in `mode tcp`.
+    /// Default format in `mode tcp`.
     DefaultTcp,
-    /// The start of the line of a connection that became no session.
+    /// Prefix of the log line for a connection that failed before becoming a session.
     Refusal,
 }
 
 impl Builtin {
-    /// The format string.
+    /// Returns the format string.
     pub fn text(self) -> &'static str {
         match self {
             Self::Http => named("HAPROXY_HTTP_LOG_FMT"),
@@ -39,18 +40,19 @@ impl Builtin {
         }
     }
 
-    /// The parts.
+    /// Returns the parsed format.
     pub fn format(self) -> LogFormat {
         LogFormat { parts: parts(self.text()), text: self.text().to_owned() }
     }
 }
 
-/// The format that files know by the name of an environment variable.
+/// Returns the format string that configurations can reference through this environment variable.
 fn named(variable: &str) -> &'static str {
     format::DEFAULTS.iter().find(|(name, _)| *name == variable).map_or("", |(_, text)| text)
 }
 
-/// Parts of a format string of aliases, the quote flag, and expressions without arguments.
+/// Parses a built-in format string. Supports only aliases, the `Q` flag and expressions without
+/// arguments.
 fn parts(text: &'static str) -> Vec<FormatPart> {
     let mut parts = Vec::new();
     let mut standing = false;
@@ -81,7 +83,7 @@ fn parts(text: &'static str) -> Vec<FormatPart> {
     parts
 }
 
-/// A fetch and its converters.
+/// Parses a comma-separated fetch and converters, none of which take arguments.
 fn expression(text: &'static str) -> Expr {
     let mut calls = text.split(',').map(|name| Call { name, args: Vec::new() });
     let fetch = calls.next().unwrap_or(Call { name: "", args: Vec::new() });

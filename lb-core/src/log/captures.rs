@@ -1,11 +1,11 @@
-//! Captured headers: `{a|b}`, and as a list of words.
+//! Logging of captured headers, either as `{a|b}` or as a space-separated list.
 
 use super::render::{IN_CAPTURE, Render, quoted};
 use haproxy_cfg_parser::model::FormatFlags;
 
 type Captures = [Option<Vec<u8>>];
 
-/// `%hr`, `%hs`; false when the frontend captures none.
+/// Writes `%hr` or `%hs`. Returns false if the frontend captures no headers.
 pub(super) fn braces(render: &Render<'_>, slots: usize, captures: &Captures, out: &mut Vec<u8>) -> bool {
     if slots == 0 {
         return false;
@@ -28,7 +28,7 @@ pub(super) fn braces(render: &Render<'_>, slots: usize, captures: &Captures, out
     true
 }
 
-/// The captures of `%hrl` and `%hsl` one by one.
+/// Returns the captures of `%hrl` or `%hsl` as separate strings.
 pub(super) fn each(slots: usize, captures: &Captures) -> Vec<Vec<u8>> {
     let text = |index: usize| match captures.get(index) {
         Some(Some(value)) if !value.is_empty() => {
@@ -41,7 +41,7 @@ pub(super) fn each(slots: usize, captures: &Captures) -> Vec<Vec<u8>> {
     (0..slots).map(text).collect()
 }
 
-/// `%hrl`, `%hsl`; false when the frontend captures none.
+/// Writes `%hrl` or `%hsl`. Returns false if the frontend captures no headers.
 pub(super) fn list(render: &Render<'_>, slots: usize, captures: &Captures, out: &mut Vec<u8>) -> bool {
     for index in 0..slots {
         if index > 0 {

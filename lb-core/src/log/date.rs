@@ -1,4 +1,4 @@
-//! Dates as logs print them. Text that changes once a second is made once a second per thread.
+//! Date formatting for logs. Each thread caches the formatted text of the current second.
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
@@ -8,7 +8,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 static ZONE: LazyLock<TimeZone> = LazyLock::new(TimeZone::system);
 
-/// The local time zone, read once: it is to be asked for before the process changes its root.
+/// Returns the local time zone, which is loaded once. The first call must precede `chroot`.
 pub fn zone() -> &'static TimeZone {
     &ZONE
 }
@@ -16,32 +16,32 @@ pub fn zone() -> &'static TimeZone {
 const MONTHS: [&[u8; 3]; 12] =
     [b"Jan", b"Feb", b"Mar", b"Apr", b"May", b"Jun", b"Jul", b"Aug", b"Sep", b"Oct", b"Nov", b"Dec"];
 
-/// Seconds and microseconds since the epoch.
+/// Splits a time into seconds since the Unix epoch and microseconds.
 pub(super) fn split(time: SystemTime) -> (i64, u32) {
     let since = time.duration_since(UNIX_EPOCH).unwrap_or_default();
     (i64::try_from(since.as_secs()).unwrap_or(i64::MAX), since.subsec_micros())
 }
 
-/// Forms of a date, to the second.
+/// Date formats, with one-second resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// `23/Nov/2026:18:40:38`, local.
+    /// Local time as `23/Nov/2026:18:40:38`.
     Short,
-    /// `23/Nov/2026:18:40:38 +0000`, local.
+    /// Local time as `23/Nov/2026:18:40:38 +0000`.
     Local,
-    /// `23/Nov/2026:18:40:38 +0000`, UTC.
+    /// UTC as `23/Nov/2026:18:40:38 +0000`.
     Gmt,
-    /// `Nov 23 18:40:38`, local (RFC 3164).
+    /// Local time as `Nov 23 18:40:38` (RFC 3164).
     Syslog,
-    /// `2026-11-23T18:40:40`, local (RFC 5424 without fraction and offset).
+    /// Local time as `2026-11-23T18:40:40` (RFC 5424 without fraction and offset).
     Iso,
-    /// `+00:00`.
+    /// The UTC offset alone, as `+00:00`.
     Offset,
 }
 
 const FORMS: usize = 6;
 
-/// A second and its text; lines of one moment ask for the same few seconds again and again.
+/// Cached text of one timestamp. Consecutive log lines mostly format the same second.
 #[derive(Clone, Copy)]
 struct Slot {
     second: i64,
@@ -54,7 +54,7 @@ thread_local! {
         const { RefCell::new([Slot { second: i64::MIN, text: [0; 32], len: 0 }; FORMS]) };
 }
 
-/// Appends a second since the epoch in a form.
+/// Appends a Unix timestamp in the given format.
 #[inline]
 pub(super) fn push(second: i64, form: Form, out: &mut Vec<u8>) {
     CACHE.with_borrow_mut(|cache| {
@@ -90,7 +90,7 @@ fn make(second: i64, form: Form) -> Vec<u8> {
     .into_bytes()
 }
 
-/// A moment to the microsecond, local: `23/Nov/2026:18:40:38.000123`.
+/// Formats local time with microseconds: `23/Nov/2026:18:40:38.000123`.
 pub fn stamp(time: SystemTime) -> String {
     let (second, micros) = split(time);
     let mut out = Vec::new();
@@ -100,14 +100,14 @@ pub fn stamp(time: SystemTime) -> String {
     String::from_utf8_lossy(&out).into_owned()
 }
 
-/// A date to the millisecond.
+/// Formats local time with milliseconds: `23/Nov/2026:18:40:38.000`.
 pub fn stamp_millis(time: SystemTime) -> String {
     let mut text = stamp(time);
     text.truncate(text.len().saturating_sub(3));
     text
 }
 
-/// Appends a number with leading zeros, `digits` of them (at most 9).
+/// Appends a number zero-padded to `digits` digits (at most 9).
 #[inline]
 pub(super) fn push_padded(mut value: u32, digits: usize, out: &mut Vec<u8>) {
     let mut text = [b'0'; 9];

@@ -1,4 +1,4 @@
-//! Sends the lines of rings to their servers, over one connection after the other.
+//! Forwards the lines of ring buffers to their servers, reconnecting as needed.
 
 use super::Outlet;
 use crate::net::{Buffer, Deadline, Fail, Io};
@@ -8,15 +8,16 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 
-/// From one attempt to connect to the next, at least.
+/// Minimum interval between connection attempts.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Bytes sent at once, but for longer lines; after a break they are sent again.
+/// Maximum bytes per write, unless a single line is longer. A chunk interrupted by a disconnect is
+/// sent again.
 const PIECE: usize = 16_384;
-/// Bytes read at once of what a server says, which nobody asked for.
+/// Size of the buffer used to discard data received from the server.
 const ANSWER: usize = 1024;
 
 impl Outlet {
-    /// Sends what comes, over one connection after the other.
+    /// Forwards lines forever, reconnecting whenever the connection ends.
     async fn run(self: Arc<Self>) {
         let mut told = false;
         loop {
@@ -42,7 +43,7 @@ impl Outlet {
         }
     }
 
-    /// Until the connection ends; none: the server has ended it.
+    /// Forwards lines until the connection ends. Returns `None` if the server closed it.
     async fn serve(&self, mut io: Io) -> Option<Fail> {
         let mut answer = Buffer::new(ANSWER);
         let (mut never, mut deadline) = (Deadline::default(), Deadline::default());
@@ -75,7 +76,7 @@ impl Outlet {
     }
 }
 
-/// Whole lines, as many at once as make no more than [`PIECE`] bytes, at least one.
+/// Splits the text into chunks of whole lines, each at most [`PIECE`] bytes or a single line.
 fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let ends = |part: &[u8]| part.iter().rposition(|byte| *byte == b'\n');
@@ -87,7 +88,7 @@ fn pieces(mut lines: &[u8]) -> impl Iterator<Item = &[u8]> {
     })
 }
 
-/// Each line without its end, behind its length.
+/// Applies octet-counting framing: strips each line's newline and prepends its length.
 fn counted(lines: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(lines.len() + lines.len() / 16);
     for line in lines.split_inclusive(|byte| *byte == b'\n') {
@@ -99,12 +100,13 @@ fn counted(lines: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The tasks of a plan's outlets.
+/// Forwarding tasks for the ring servers of a plan.
 #[derive(Debug, Default)]
 pub(crate) struct Outlets(Vec<(Arc<Outlet>, JoinHandle<()>)>);
 
 impl Outlets {
-    /// Starts the tasks of new ones on the calling thread's `LocalSet`, and ends those of others.
+    /// Spawns tasks for new ring servers on the calling thread's `LocalSet` and aborts those of
+    /// removed ones.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         let is = |one: &Arc<Outlet>, other: &Arc<Outlet>| Arc::ptr_eq(one, other);
         self.0.retain(|(known, task)| {

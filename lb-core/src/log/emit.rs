@@ -1,4 +1,4 @@
-//! The line of an exchange that has ended.
+//! Emits the log line of a finished exchange.
 
 use super::{LEVEL_ERR, LEVEL_INFO};
 use crate::exchange::{Cause, Exchange};
@@ -6,8 +6,9 @@ use haproxy_cfg_parser::model::Mode;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-/// Writes the line of an exchange that ended at `now` to the frontend's targets, with what `option dontlog-normal`,
-/// `option log-separate-errors` and `http-request set-log-level` say. `buffer` is overwritten.
+/// Logs an exchange that ended at `now` to the frontend's targets, honouring
+/// `option dontlog-normal`, `option log-separate-errors` and `http-request set-log-level`.
+/// Overwrites `buffer`.
 #[inline]
 pub fn emit(exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
     let frontend = &exchange.frontend;
@@ -33,7 +34,7 @@ pub fn emit(exchange: &Exchange, now: Instant, buffer: &mut Vec<u8>) {
     logger.send(level, buffer);
 }
 
-/// Writes the line of a connection that became no session, and why (`error-log-format`).
+/// Logs a connection that failed before becoming a session, using `error-log-format` if set.
 pub fn refused(exchange: &Exchange, reason: &str, now: Instant) {
     let frontend = &exchange.frontend;
     let Some(logger) = &frontend.log.logger else { return };
@@ -44,7 +45,7 @@ pub fn refused(exchange: &Exchange, reason: &str, now: Instant) {
             let Some(start) = &frontend.log.refusal else { return };
             start.render(exchange, now, &mut line);
             let listener = &exchange.session.listener;
-            // A listener without a `name` is called by its number here.
+            // A listener without a `name` is logged by its numeric ID.
             match listener.name.strip_prefix("sock-") {
                 Some(_) => line.extend_from_slice(listener.id.to_string().as_bytes()),
                 None => line.extend_from_slice(listener.name.as_bytes()),
@@ -58,7 +59,7 @@ pub fn refused(exchange: &Exchange, reason: &str, now: Instant) {
     logger.send(level, &line);
 }
 
-/// Did not end as it should (manual 4.2 "option dontlog-normal").
+/// Returns whether the exchange ended abnormally (HAProxy manual 4.2, `option dontlog-normal`).
 fn failed(exchange: &Exchange) -> bool {
     let cause = exchange.termination.cause;
     exchange.redispatched

@@ -1,12 +1,12 @@
-//! Values of log items as JSON and CBOR (manual 8.2.6 "json" and "cbor"; RFC 8259, RFC 8949).
+//! JSON and CBOR encoding of log items (HAProxy manual 8.2.6; RFC 8259, RFC 8949).
 
 use haproxy_cfg_parser::model::FormatFlags;
 use std::borrow::Cow;
 
-/// The value of an item.
+/// Typed value of a log item.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Value<'a> {
-    /// Nothing at all.
+    /// A missing value.
     Null,
     Bool(bool),
     Int(i64),
@@ -14,17 +14,17 @@ pub(super) enum Value<'a> {
     List(Vec<Vec<u8>>),
 }
 
-/// How values are written.
+/// Output encoding of log items.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Encoding {
-    /// `utf8`: what is valid UTF-8 stays as it is.
+    /// JSON. With `utf8`, valid UTF-8 is not escaped.
     Json { utf8: bool },
-    /// `binary`: not in hexadecimal digits.
+    /// CBOR: raw bytes with `binary`, otherwise hex-encoded.
     Cbor { binary: bool },
 }
 
 impl Encoding {
-    /// The encoding that an item's flags ask for.
+    /// Returns the encoding selected by an item's flags, if any.
     pub(super) fn of(flags: FormatFlags) -> Option<Self> {
         match flags {
             FormatFlags { cbor: true, bin, .. } => Some(Self::Cbor { binary: bin }),
@@ -33,17 +33,17 @@ impl Encoding {
         }
     }
 
-    /// Begins an object.
+    /// Writes the start of an object.
     pub(super) fn open(self, out: &mut Vec<u8>) {
         self.raw(b"{", 0xbf, out);
     }
 
-    /// Ends an object.
+    /// Writes the end of an object.
     pub(super) fn close(self, out: &mut Vec<u8>) {
         self.raw(b"}", BREAK, out);
     }
 
-    /// The name of the next value of an object.
+    /// Writes the key of the next object member.
     pub(super) fn key(self, name: &[u8], first: bool, out: &mut Vec<u8>) {
         if let Self::Json { .. } = self {
             out.extend_from_slice(if first { b"" } else { b", " });
@@ -101,7 +101,8 @@ fn json(value: &Value<'_>, utf8: bool, out: &mut Vec<u8>) {
     }
 }
 
-/// A string, in which a byte that is no printable ASCII is a character of that number: any text is valid JSON then.
+/// Writes a JSON string. Non-printable and non-ASCII bytes are escaped as the code point of the
+/// same value, so any input yields valid JSON.
 fn string(text: &[u8], utf8: bool, out: &mut Vec<u8>) {
     out.push(b'"');
     if utf8 {
@@ -137,7 +138,7 @@ fn escape(byte: u8, out: &mut Vec<u8>) {
     out.extend_from_slice(&[b'\\', short]);
 }
 
-/// The end of what has no length.
+/// CBOR stop code that terminates an indefinite-length item.
 const BREAK: u8 = 0xff;
 
 fn cbor(value: &Value<'_>, out: &mut Vec<u8>) {
@@ -160,7 +161,7 @@ fn cbor(value: &Value<'_>, out: &mut Vec<u8>) {
     }
 }
 
-/// A type and its number, in as few bytes as hold it.
+/// Writes a CBOR major type and its argument in the shortest encoding.
 fn head(kind: u8, number: u64, out: &mut Vec<u8>) {
     let kind = kind << 5;
     let bytes = number.to_be_bytes();

@@ -13,27 +13,27 @@ use haproxy_cfg_parser::raw;
 use std::fmt;
 use std::time::Instant;
 
-/// A compiled log format: of log lines, of header values, of bodies, of names.
+/// A compiled log-format string, used for log lines, header values, bodies and names.
 #[derive(Debug)]
 pub struct Format {
     items: Box<[Item]>,
     style: Style,
-    /// `%{+json}o`, `%{+cbor}o`: the named items are one object.
+    /// Encoding set by `%{+json}o` or `%{+cbor}o`, which renders all named items as one object.
     object: Option<Encoding>,
-    /// `%{+bin}o`: bytes of expressions stay as they are.
+    /// Whether expression values are written as raw bytes (`%{+bin}o`).
     binary: bool,
 }
 
-/// How a format's text is written.
+/// Rendering rules of a format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Style {
-    /// A log line: what is missing is `-`, and runs of spaces are one.
+    /// Log line: missing values become `-`, and consecutive spaces are merged.
     Log,
-    /// A part of an HTTP message: control characters of expressions are encoded.
+    /// Part of an HTTP message: control characters in expression values are percent-encoded.
     Message,
-    /// As [`Self::Message`], and runs of spaces are one (`unique-id-format`).
+    /// Like [`Self::Message`], but also merges consecutive spaces (`unique-id-format`).
     Id,
-    /// As it is (`set-var-fmt`).
+    /// Verbatim output (`set-var-fmt`).
     Plain,
 }
 
@@ -48,12 +48,12 @@ impl Style {
 }
 
 enum Item {
-    /// A space, unless one has just been written or nothing yet.
+    /// A space, omitted at the start of the output and after another space.
     Space,
     Text(Box<[u8]>),
     Alias(&'static Row, FormatFlags),
     Expr(Expr, FormatFlags),
-    /// A value in JSON or CBOR.
+    /// An item encoded as JSON or CBOR.
     Coded(Box<Coded>),
 }
 
@@ -70,15 +70,16 @@ impl fmt::Debug for Item {
 }
 
 impl Format {
-    /// Compiles a format for a place; on errors, records them and gives none.
+    /// Compiles a format for evaluation at `place`. On failure, records the errors in `context` and
+    /// returns `None`.
     ///
-    /// At [`Place::Log`] it makes log lines, elsewhere parts of HTTP messages.
+    /// Uses the log line style for [`Place::Log`] and the HTTP message style otherwise.
     pub fn compile(format: &model::LogFormat, context: &mut Context<'_>, place: Place) -> Option<Self> {
         let style = if place == Place::Log { Style::Log } else { Style::Message };
         Self::styled(format, context, place, style)
     }
 
-    /// As [`Self::compile`], for text of any style.
+    /// Like [`Self::compile`], but with an explicit style.
     pub fn styled(
         format: &model::LogFormat,
         context: &mut Context<'_>,
@@ -93,11 +94,11 @@ impl Format {
             match part {
                 FormatPart::Text(text) if style.merges_spaces() => push_words(&raw::bytes(text), &mut items),
                 FormatPart::Text(text) => items.push(Item::Text((&*raw::bytes(text)).into())),
-                // The name of the expression that follows.
+                // This part carries the name of the next expression.
                 FormatPart::Alias { name: alias, arg: Some(arg), .. } if alias == "o" => {
                     name = Some(arg.as_str())
                 }
-                // Flags for what follows; the parser has applied them.
+                // `%o` sets default flags, which the parser has already applied to later items.
                 FormatPart::Alias { name: alias, flags, .. } if alias == "o" => {
                     (object, binary) = (Encoding::of(*flags), flags.bin);
                 }
@@ -139,7 +140,7 @@ impl Format {
         whole.then(|| Self { items: items.into(), style, object, binary })
     }
 
-    /// The text when nothing in it depends on the exchange.
+    /// Returns the rendered text if the format is constant.
     pub fn constant(&self) -> Option<Vec<u8>> {
         let mut out = Vec::new();
         if self.object.is_some() {
@@ -163,7 +164,7 @@ impl Format {
         Some(out)
     }
 
-    /// Appends the text for an exchange; `now` is the end of its timers.
+    /// Renders the format for an exchange and appends it to `out`. Timers are measured up to `now`.
     #[inline]
     pub fn render(&self, exchange: &Exchange, now: Instant, out: &mut Vec<u8>) {
         let mut render =
@@ -195,7 +196,7 @@ impl Format {
         }
     }
 
-    /// An object of all named items.
+    /// Renders all named items as one JSON or CBOR object.
     fn render_object(&self, encoding: Encoding, render: &Render<'_>, out: &mut Vec<u8>) {
         encoding.open(out);
         let mut first = true;
@@ -211,7 +212,7 @@ impl Format {
         encoding.close(out);
     }
 
-    /// The text for an exchange, where it is needed at once: names, header values.
+    /// Renders the format into a new buffer at the current time, for names and header values.
     pub fn text(&self, exchange: &Exchange) -> Vec<u8> {
         let mut out = Vec::new();
         self.render(exchange, Instant::now(), &mut out);
@@ -237,19 +238,19 @@ impl Format {
                 IN_HTTP.push(&[*byte], out);
             }
         } else {
-            // Text that is not encoded ends before the first NUL.
+            // Unencoded text is truncated at the first NUL.
             write_text(text.split(|byte| *byte == 0).next().unwrap_or_default(), flags, out);
         }
     }
 }
 
-/// In logs, what is missing shows as `-`.
+/// Sets the `M` flag for log lines, so that missing values appear as `-`.
 fn with_default(mut flags: FormatFlags, log: bool) -> FormatFlags {
     flags.mandatory |= log;
     flags
 }
 
-/// Text between spaces, and the spaces.
+/// Splits literal text into word and space items.
 fn push_words(text: &[u8], items: &mut Vec<Item>) {
     for (index, word) in text.split(|byte| *byte == b' ').enumerate() {
         if index > 0 && !matches!(items.last(), Some(Item::Space)) {

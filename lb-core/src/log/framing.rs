@@ -1,4 +1,4 @@
-//! What stands before a message (manual 4.2 "log", `format`).
+//! Syslog message headers (HAProxy manual 4.2, the `format` option of `log`).
 
 use super::date::{self, Form};
 use super::logger::Identity;
@@ -6,7 +6,7 @@ use crate::process;
 use haproxy_cfg_parser::model::LogFraming;
 use std::time::SystemTime;
 
-/// Appends the header of a message of `priority` (facility and level) to `out`.
+/// Appends the header for a message of the given facility and level to `out`.
 pub(super) fn header(framing: LogFraming, facility: u8, level: u8, identity: &Identity, out: &mut Vec<u8>) {
     let full = u32::from(facility) * 8 + u32::from(level);
     match framing {

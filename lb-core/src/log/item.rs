@@ -1,4 +1,4 @@
-//! Items of formats that are written as JSON or CBOR, by name and type (manual 8.2.6).
+//! Named and typed log-format items for JSON and CBOR output (HAProxy manual 8.2.6).
 
 use super::alias::{Kind, Row};
 use super::encode::{Encoding, Value};
@@ -8,7 +8,7 @@ use haproxy_cfg_parser::model::FormatFlags;
 use haproxy_cfg_parser::raw;
 use std::fmt;
 
-/// An alias or expression that is encoded.
+/// An alias or expression that is encoded as JSON or CBOR.
 pub(super) struct Item {
     source: Source,
     flags: FormatFlags,
@@ -22,15 +22,15 @@ enum Source {
     Expr(Expr),
 }
 
-/// The type that `%(name:type)` asks for.
+/// Output type selected by `%(name:type)`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Wanted {
-    /// None: the item's own.
+    /// No type given: use the item's native type.
     Own,
     Text,
     Int,
     Bool,
-    /// The text of an expression as it is.
+    /// The expression's text, without encoding.
     Raw,
 }
 
@@ -57,7 +57,7 @@ impl Item {
         Self::new(Source::Expr(expr), flags, arg, encoding)
     }
 
-    /// `arg`: `name`, `name:type` or `:type`.
+    /// Creates an item. `arg` has the form `name`, `name:type` or `:type`.
     fn new(source: Source, flags: FormatFlags, arg: Option<&str>, encoding: Encoding) -> Self {
         let (name, kind) = arg.and_then(|arg| arg.split_once(':')).unwrap_or((arg.unwrap_or_default(), ""));
         let wanted = match kind {
@@ -68,17 +68,17 @@ impl Item {
             _ => Wanted::Own,
         };
         let name = (!name.is_empty()).then(|| (&*raw::bytes(name)).into());
-        // Quotes, escapes and signs for what is missing belong to the encoding.
+        // Drop the flags for quoting, escaping and missing values; the encoding handles those.
         let flags = FormatFlags { hex: flags.hex, bin: flags.bin, ..FormatFlags::default() };
         Self { source, flags, name, wanted, encoding }
     }
 
-    /// The name; what has none is no part of an object.
+    /// Returns the item's name. Unnamed items are omitted from objects.
     pub(super) fn name(&self) -> Option<&[u8]> {
         self.name.as_deref()
     }
 
-    /// Writes the value for an exchange.
+    /// Evaluates the item for an exchange and writes the encoded value.
     pub(super) fn write(&self, render: &Render<'_>, out: &mut Vec<u8>) {
         let value = match &self.source {
             Source::Alias(row) => self.alias(row, render),

@@ -1,4 +1,4 @@
-//! Targets of a proxy's logs.
+//! Loggers, which send a proxy's messages to its log targets.
 
 use super::framing;
 use super::target::Target;
@@ -11,20 +11,21 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
-/// Longest message where `len` says nothing else, its end of line not included.
+/// Default maximum message length (`len`), including the trailing newline.
 const DEFAULT_LENGTH: usize = 1024;
 
-/// The sender that messages name.
+/// Sender fields of the syslog header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// `log-tag`.
+    /// Program name, set by `log-tag`.
     pub tag: String,
-    /// `log-send-hostname`.
+    /// Host name, set by `log-send-hostname`.
     pub hostname: Option<String>,
 }
 
 impl Identity {
-    /// The identity of a proxy: its own `log-tag`, else the global one, else `haproxy`.
+    /// Returns a proxy's identity. The tag is its own `log-tag`, else the global one, else
+    /// `haproxy`.
     pub fn of(proxy: Option<&Proxy>, global: &Global) -> Self {
         let own = proxy.and_then(|proxy| proxy.log_tag.clone());
         Self {
@@ -37,7 +38,7 @@ impl Identity {
     }
 }
 
-/// The targets of a proxy in order, `log global` replaced by the global ones.
+/// Returns a proxy's log targets in order, expanding `log global` to the global targets.
 pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
     let mut targets = Vec::new();
     for log in &proxy.logs {
@@ -49,7 +50,7 @@ pub fn resolve(proxy: &Proxy, global: &Global) -> Vec<LogTarget> {
     targets
 }
 
-/// The logger of the process itself: the targets of `global`.
+/// Builds the process-wide logger from the targets in the `global` section.
 pub(crate) fn of_process(plan: &Plan) -> Option<Logger> {
     let mut context = Context::new(&plan.config, None);
     context.rings.clone_from(&plan.rings);
@@ -57,7 +58,7 @@ pub(crate) fn of_process(plan: &Plan) -> Option<Logger> {
     Logger::compile(&plan.config.global.logs, identity, &mut context)
 }
 
-/// Targets with all that is sent to them.
+/// A set of open log targets, each with its format and filters.
 #[derive(Debug)]
 pub struct Logger {
     identity: Identity,
@@ -71,20 +72,22 @@ struct Output {
     facility: u8,
     level: u8,
     min_level: u8,
-    /// Longest message without its end of line.
+    /// Maximum message length, including the trailing newline.
     length: usize,
     sample: Option<Sampling>,
-    /// The target fails.
+    /// Whether sending to the target is currently failing.
     failing: AtomicBool,
-    /// Where it is: every proxy that logs there has an output of its own.
+    /// Address of the target. Proxies that log to the same address have separate outputs.
     address: Address,
 }
 
-/// Addresses that failed and have been reported, until one of their outputs works again.
+/// Target addresses whose failure has been reported. An address is removed when any of its outputs
+/// recovers.
 static REPORTED: Mutex<Vec<Address>> = Mutex::new(Vec::new());
 
 impl Output {
-    /// Counts a lost message. That a target cannot be reached is told once, whoever logs to it; that it is slow is not.
+    /// Counts a dropped message. Reports an unreachable target once across all proxies; a merely
+    /// slow target is not reported.
     #[cold]
     fn lost(&self, number: usize, error: &io::Error) {
         process::live().dropped_logs.fetch_add(1, Ordering::Relaxed);
@@ -105,7 +108,7 @@ impl Output {
         process::tell(Severity::Alert, &text);
     }
 
-    /// The target takes messages again: its next failure is told.
+    /// Marks the target as working again, so that its next failure is reported.
     #[cold]
     fn recovered(&self) {
         self.failing.store(false, Ordering::Relaxed);
@@ -113,10 +116,10 @@ impl Output {
     }
 }
 
-/// Some of every so many messages.
+/// Log sampling: selects certain positions out of every `size` messages.
 #[derive(Debug)]
 struct Sampling {
-    /// From 1, ends included.
+    /// Selected positions, 1-based and inclusive.
     ranges: Box<[(u32, u32)]>,
     size: u32,
     next: AtomicU32,
@@ -134,7 +137,8 @@ thread_local! {
 }
 
 impl Logger {
-    /// Opens the targets (see [`resolve`]); none when there is nothing to log to, or on errors, which it records.
+    /// Opens the targets (see [`resolve`]). Records errors in `context`, and returns `None` if no
+    /// target was opened.
     pub fn compile(targets: &[LogTarget], identity: Identity, context: &mut Context<'_>) -> Option<Self> {
         let mut outputs = Vec::with_capacity(targets.len());
         for log in targets {
@@ -144,7 +148,7 @@ impl Logger {
             }
             match Target::open(address, context) {
                 Ok(target) => outputs.push(Output {
-                    // A ring's lines look as the ring says.
+                    // A ring's own `format` overrides that of the `log` directive.
                     framing: match &target {
                         Target::Ring(ring) => ring.framing,
                         _ => log.format.unwrap_or(default_framing(address)),
@@ -168,8 +172,9 @@ impl Logger {
         (!outputs.is_empty()).then(|| Self { identity, outputs: outputs.into() })
     }
 
-    /// Sends a message of a level (0 emerg to 7 debug) to every target that takes it. What a target does not take at
-    /// once is lost and counted in [`process::Live::dropped_logs`].
+    /// Sends a message at `level` (0 = emerg to 7 = debug) to every target whose filters accept it.
+    /// A message that cannot be sent immediately is dropped and counted in
+    /// [`process::Live::dropped_logs`].
     #[inline]
     pub fn send(&self, level: u8, message: &[u8]) {
         BUFFER.with_borrow_mut(|buffer| {
@@ -181,7 +186,7 @@ impl Logger {
                 let level = level.max(output.min_level);
                 framing::header(output.framing, output.facility, level, &self.identity, buffer);
                 buffer.extend_from_slice(message);
-                // The line's end counts, too.
+                // The length limit includes the newline.
                 buffer.truncate(output.length.saturating_sub(1));
                 buffer.push(b'\n');
                 match output.target.send(buffer) {
@@ -194,7 +199,7 @@ impl Logger {
     }
 }
 
-/// Descriptors take plain text, sockets take syslog.
+/// Returns the default format: raw text for file descriptors, syslog for sockets.
 fn default_framing(address: &Address) -> LogFraming {
     match address {
         Address::Standard(StandardStream::Stdout | StandardStream::Stderr) | Address::Fd(_) => {

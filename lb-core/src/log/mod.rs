@@ -1,4 +1,4 @@
-//! Traffic logs: formats (manual 8.2) and targets (manual 4.2 "log").
+//! Traffic logging: formats (HAProxy manual 8.2) and targets (manual 4.2, `log`).
 
 mod alias;
 mod builtin;
@@ -31,12 +31,12 @@ pub(crate) use ring::tell_programs;
 pub(crate) use timers::Timers;
 pub use unique_id::unique_id;
 
-/// True when a log-format alias (without its `%`) has a behaviour here.
+/// Returns whether a log-format alias, given without its `%`, is implemented.
 pub fn supports(alias: &str) -> bool {
     alias == "o" || alias::row(alias).is_some()
 }
 
-/// Levels of messages by name (RFC 5424 6.2.1).
+/// Syslog severity names, indexed by level (RFC 5424 6.2.1).
 pub const LEVELS: [&str; 8] = ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 
 pub(crate) const LEVEL_EMERG: u8 = 0;

@@ -1,4 +1,5 @@
-//! Servers that the lines of a ring are sent to, over TCP, TLS or UNIX sockets (manual 3.9 `ring`, `server`).
+//! Servers that receive a ring's lines over TCP, TLS or UNIX sockets (HAProxy manual 3.9, `ring`
+//! and `server`).
 
 use super::Ring;
 use crate::connect::Way;
@@ -9,32 +10,34 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-/// A server of a ring: it gets each line once, those first that there were before it could be reached.
+/// A `server` of a `ring` section. It receives each line once, starting with the backlog that built
+/// up while it was unreachable.
 #[derive(Debug)]
 pub struct Outlet {
-    /// The ring's name and its own.
+    /// Qualified name, as `<ring>/<server>`.
     pub(super) name: String,
     pub(super) ring: Arc<Ring>,
     pub(super) address: ServerAddress,
     pub(super) way: Way,
-    /// The name that TLS asks for (`sni`).
+    /// TLS server name (`sni`).
     pub(super) sni: Option<String>,
-    /// The fingerprint of what the configuration line says of the connection.
+    /// Fingerprint of the `server` line's connection options.
     said: u64,
-    /// `log-proto octet-count` (RFC 6587 3.4.1), else lines (3.4.2).
+    /// Whether to use `log-proto octet-count` (RFC 6587 3.4.1) instead of newline framing (3.4.2).
     pub(super) counts: bool,
     pub(super) connect: Option<Duration>,
     pub(super) server: Option<Duration>,
-    /// The place in the ring behind what it has got.
+    /// Ring offset of the first byte not yet sent to this server.
     pub(super) place: Arc<AtomicU64>,
 }
 
-/// Compiles how connections to a ring's server are made, and the name that TLS asks for.
+/// Callback that compiles a ring server's transport options and SNI name.
 pub(crate) type Ways<'a> =
     &'a dyn Fn(&model::ServerLine, &mut Context<'_>) -> Result<(Way, Option<String>), String>;
 
 impl Outlet {
-    /// The servers of all rings; one whose line says the same as before goes on.
+    /// Compiles the servers of all rings, reusing each previous server whose settings are
+    /// unchanged.
     pub(crate) fn all(
         sections: &[model::Ring],
         rings: &[Arc<Ring>],
@@ -80,7 +83,7 @@ impl Outlet {
                 ));
             }
         };
-        // Of a ring that was there before, a new server gets what comes.
+        // A new server on an existing ring only receives lines logged from now on.
         let known = previous.iter().find(|known| known.name == name && Arc::ptr_eq(&known.ring, ring));
         let place = known.map_or_else(|| Arc::new(ring.end().into()), |known| Arc::clone(&known.place));
         let address = server_address(&line.address, context)?;
@@ -91,7 +94,7 @@ impl Outlet {
 
     fn says_as(&self, other: &Self) -> bool {
         let said = |outlet: &Self| (outlet.counts, outlet.connect, outlet.server, outlet.said);
-        // The files that TLS needs may have changed.
+        // Never reuse a TLS server, because its certificate files may have changed.
         let encrypted = |outlet: &Self| outlet.way.encryption().is_some();
         self.name == other.name
             && !encrypted(self)

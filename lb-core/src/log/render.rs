@@ -1,11 +1,11 @@
-//! How the pieces of a line are written: quotes, escapes, hexadecimal numbers.
+//! Low-level formatting of log fields: quoting, escaping and hexadecimal numbers.
 
 use super::timers::Timers;
 use crate::exchange::Exchange;
 use haproxy_cfg_parser::model::FormatFlags;
 use std::net::{IpAddr, SocketAddr};
 
-/// What an alias is rendered from.
+/// Context for rendering a log-format alias.
 #[derive(Clone, Copy)]
 pub(super) struct Render<'a> {
     pub(super) exchange: &'a Exchange,
@@ -14,13 +14,14 @@ pub(super) struct Render<'a> {
 }
 
 impl Render<'_> {
-    /// Text, quoted and escaped as the flags say; nothing at all is `""` or `-`.
+    /// Writes text, quoted and escaped according to the flags. Empty text becomes `""` or `-`.
     #[inline]
     pub(super) fn text(&self, text: &[u8], out: &mut Vec<u8>) {
         write_text(text, self.flags, out);
     }
 
-    /// Text in which control characters and `escapes` become `#XX`, quoted as the flags say.
+    /// Writes text with control characters and the bytes in `escapes` encoded as `#XX`, quoted
+    /// according to the flags.
     #[inline]
     pub(super) fn encoded(&self, text: &[u8], escapes: &Escapes, out: &mut Vec<u8>) {
         if text.is_empty() {
@@ -34,18 +35,18 @@ impl Render<'_> {
         quoted(self.flags.quote, out, |out| escapes.push(text, out));
     }
 
-    /// A text that is there and has no letters, which is not shown as missing.
+    /// Writes a value that is present but empty, so it is not shown as `-`.
     pub(super) fn nothing(&self, out: &mut Vec<u8>) {
         quoted(self.flags.quote, out, |_| {});
     }
 
-    /// A decimal number.
+    /// Writes a decimal number.
     #[inline]
     pub(super) fn number(&self, value: impl itoa::Integer, out: &mut Vec<u8>) {
         out.extend_from_slice(itoa::Buffer::new().format(value).as_bytes());
     }
 
-    /// A number of at least four hexadecimal digits with `+X`.
+    /// Writes a number in decimal or, with `+X`, as at least `width` hexadecimal digits.
     pub(super) fn number_or_hex(&self, value: u32, width: usize, out: &mut Vec<u8>) {
         if self.flags.hex {
             out.extend_from_slice(format!("{value:0width$X}").as_bytes());
@@ -54,7 +55,7 @@ impl Render<'_> {
         }
     }
 
-    /// An address's host; `unix` for a unix socket that is there, nothing for none.
+    /// Writes the IP of a socket address, or a missing value for `None`.
     pub(super) fn ip(&self, address: Option<SocketAddr>, out: &mut Vec<u8>) {
         use std::io::Write as _;
         let Some(address) = address else { return self.text(b"", out) };
@@ -80,7 +81,7 @@ impl Render<'_> {
         }
     }
 
-    /// An address's port.
+    /// Writes the port of a socket address, or a missing value for `None`.
     pub(super) fn port(&self, address: Option<SocketAddr>, out: &mut Vec<u8>) {
         match address {
             Some(address) => self.number_or_hex(address.port().into(), 4, out),
@@ -89,7 +90,7 @@ impl Render<'_> {
     }
 }
 
-/// See [`Render::text`].
+/// Writes text, quoted and escaped according to `flags`. See [`Render::text`].
 #[inline]
 pub(super) fn write_text(text: &[u8], flags: FormatFlags, out: &mut Vec<u8>) {
     if text.is_empty() {
@@ -125,7 +126,7 @@ pub(super) fn quoted(quote: bool, out: &mut Vec<u8>, write: impl FnOnce(&mut Vec
     }
 }
 
-/// A set of bytes that are written as a mark and two hexadecimal digits.
+/// Set of bytes to encode as a marker character followed by two hexadecimal digits.
 pub(super) struct Escapes {
     mark: u8,
     set: [bool; 256],
@@ -147,7 +148,7 @@ impl Escapes {
         Self { mark, set }
     }
 
-    /// Without the tab.
+    /// Removes the tab character from the set.
     const fn allowing_tab(mut self) -> Self {
         self.set[b'\t' as usize] = false;
         self
@@ -174,9 +175,9 @@ impl Escapes {
     }
 }
 
-/// In request lines.
+/// Bytes to escape in request lines.
 pub(super) static IN_LINE: Escapes = Escapes::new(b'#', true, b"\"#");
-/// In captured headers.
+/// Bytes to escape in captured headers.
 pub(super) static IN_CAPTURE: Escapes = Escapes::new(b'#', true, b"\"#{|}");
-/// In expressions of header values and bodies.
+/// Bytes to escape in expression values inserted into HTTP headers and bodies.
 pub(super) static IN_HTTP: Escapes = Escapes::new(b'%', false, b"").allowing_tab();

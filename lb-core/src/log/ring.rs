@@ -1,43 +1,46 @@
-//! Messages that are kept in memory for who asks (manual 3.9 `ring`, management guide 9.3 `show events`).
+//! In-memory ring buffers of log messages (HAProxy manual 3.9 `ring`, management guide 9.3
+//! `show events`).
 
 use haproxy_cfg_parser::model::{self, LogFraming};
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Rings that are there without a section, with what they are for. The second one has events for programs.
+/// Name and description of the rings that exist without a `ring` section. `dpapi` carries events
+/// for external tools.
 const BUILT_IN: [(&str, &str); 2] = [("buf0", "in-memory ring buffer"), (EVENTS, "DPAPI ring buffer")];
 const EVENTS: &str = "dpapi";
-/// Ends a message in a ring: it may have lines.
+/// Message terminator within a ring. Not a newline, because a message may span several lines.
 const END: u8 = 0;
-/// Bytes of a ring, and of its longest message, where its section says nothing.
+/// Default ring size and maximum message length, in bytes.
 const SIZE: u64 = 16_384;
-/// Most bytes of a ring.
+/// Maximum ring size in bytes.
 const MOST: u64 = 1 << 30;
-/// Bytes that are copied out of it at a time, and the rest of a line.
+/// Bytes copied out of a ring per lock acquisition, extended to the end of a message.
 const PIECE: usize = 1 << 16;
 
-/// The latest messages, as many as fit. It outlives plans as long as its section says the same.
+/// A ring buffer of the most recent messages. It persists across reloads if its section is
+/// unchanged.
 #[derive(Debug)]
 pub struct Ring {
-    /// The name.
+    /// Name of the `ring` section.
     pub name: String,
-    /// `description`, else the name.
+    /// Text of `description`, defaulting to the name.
     pub description: String,
-    /// `format` of its lines.
+    /// Message header format, set by `format`.
     pub(super) framing: LogFraming,
     size: usize,
     longest: usize,
     kept: Mutex<Kept>,
-    /// Tells that messages have come.
+    /// Notifies readers of new messages.
     arrived: watch::Sender<()>,
 }
 
-/// Messages one behind the other, each with its end.
+/// Concatenated messages, each followed by the terminator.
 #[derive(Debug, Default)]
 struct Kept {
     bytes: VecDeque<u8>,
-    /// How many bytes there were before the first of them.
+    /// Absolute offset of the first buffered byte.
     before: u64,
 }
 
@@ -46,7 +49,8 @@ impl Kept {
         self.before + self.bytes.len() as u64
     }
 
-    /// Appends some lines from a place on; the place behind them.
+    /// Appends a chunk of whole messages starting at the given offset, and returns the offset after
+    /// it.
     fn copy(&self, place: u64, lines: &mut Vec<u8>) -> u64 {
         let skipped = usize::try_from(place.saturating_sub(self.before)).unwrap_or(usize::MAX);
         let from = skipped.min(self.bytes.len());
@@ -59,7 +63,8 @@ impl Kept {
 }
 
 impl Ring {
-    /// The rings that are always there, and those of sections; a ring whose section is as before goes on.
+    /// Creates the built-in and configured rings, reusing each previous ring whose settings are
+    /// unchanged.
     pub fn all(sections: &[model::Ring], previous: &[Arc<Self>]) -> Vec<Arc<Self>> {
         let own = BUILT_IN.map(|(name, description)| model::Ring {
             name: name.into(),
@@ -98,7 +103,8 @@ impl Ring {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Keeps a message that ends its line, cut to the longest; the oldest make place for it.
+    /// Appends a newline-terminated message, truncated to `maxlen`. Evicts the oldest messages to
+    /// make room.
     pub(super) fn push(&self, message: &[u8]) {
         let text = message.strip_suffix(b"\n").unwrap_or(message);
         let text = text.get(..self.longest).unwrap_or(text);
@@ -114,20 +120,20 @@ impl Ring {
         self.arrived.send_replace(());
     }
 
-    /// What comes from now on is behind this place.
+    /// Returns the offset at which the next message will be written.
     pub fn end(&self) -> u64 {
         self.kept().end()
     }
 
-    /// Messages from a place on that are still there, and the place behind them. 0 is before all. Who logs meanwhile does not
-    /// wait for all of it. Each ends its line.
+    /// Returns the buffered messages from an offset (0 for all), each newline-terminated, and the
+    /// offset after them. Copies in chunks, so writers are not blocked for the whole read.
     pub fn from(&self, place: u64) -> (Vec<u8>, u64) {
         let (mut lines, end) = self.messages(place);
         lines.iter_mut().filter(|byte| **byte == END).for_each(|byte| *byte = b'\n');
         (lines, end)
     }
 
-    /// The messages from a place on, each with a zero byte behind it.
+    /// Returns the NUL-terminated messages from an offset, and the offset after them.
     pub fn messages(&self, mut place: u64) -> (Vec<u8>, u64) {
         let (mut messages, end) = (Vec::new(), self.end());
         while place < end {
@@ -136,13 +142,13 @@ impl Ring {
         (messages, place)
     }
 
-    /// Waits until there is something behind a place; gives it as [`Self::from`] does.
+    /// Waits for messages past an offset, then returns them like [`Self::from`].
     pub async fn next(&self, place: u64) -> (Vec<u8>, u64) {
         self.arrival(place).await;
         self.from(place)
     }
 
-    /// Waits until there is something behind a place.
+    /// Waits until the ring has messages past an offset.
     pub async fn arrival(&self, place: u64) {
         let mut arrived = self.arrived.subscribe();
         loop {
@@ -155,11 +161,11 @@ impl Ring {
     }
 }
 
-/// Has programs hear of something that they may have to act upon (`show events dpapi`).
+/// Publishes an event for external tools on the `dpapi` ring (`show events dpapi`).
 pub(crate) fn tell_programs(rings: &[Arc<Ring>], text: &str) {
     let now = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.6f+00:00");
     if let Some(ring) = rings.iter().find(|ring| ring.name == EVENTS) {
-        // The text keeps the end of its last line.
+        // `push` strips one newline, so add one to preserve the text's own.
         ring.push(format!("<0>{now} {text}\n").as_bytes());
     }
 }
@@ -188,7 +194,7 @@ mod tests {
         push("ccc");
         assert_eq!(ring.from(0), (b"bbb\nccc\n".to_vec(), 12));
         assert_eq!(ring.from(2), (b"bbb\nccc\n".to_vec(), 12));
-        // Longer than all of it: cut to what fits.
+        // A message larger than the ring is truncated to fit.
         push("0123456789abcdef");
         assert_eq!(ring.from(0).0, b"012345678\n");
         assert_eq!(ring.end(), ring.from(0).1);
@@ -203,7 +209,7 @@ mod tests {
         let mut piece = Vec::new();
         let place = ring.kept().copy(4, &mut piece);
         assert!(piece.len() < 2 * PIECE && piece.ends_with(b"\0") && place < ring.end());
-        // What is gone by the time of the next piece is whole lines as well.
+        // Eviction between two chunks also removes only whole messages.
         texts.iter().for_each(|text| ring.push(text.as_bytes()));
         let (rest, _) = ring.from(place);
         assert_eq!(rest.len() % 8, 0);

@@ -1,4 +1,4 @@
-//! Where messages go: sockets and descriptors. Nothing here waits.
+//! Log targets: sockets, file descriptors and rings. All sends are non-blocking.
 
 use super::Ring;
 use crate::net::abstract_name;
@@ -12,10 +12,10 @@ use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{self as unix, UnixDatagram};
 use std::sync::Arc;
 
-/// The syslog port (RFC 5426).
+/// Default syslog UDP port (RFC 5426).
 const SYSLOG_PORT: u16 = 514;
 
-/// An open target.
+/// An open log target.
 #[derive(Debug)]
 pub(super) enum Target {
     Udp(UdpSocket, SocketAddr),
@@ -25,7 +25,7 @@ pub(super) enum Target {
 }
 
 impl Target {
-    /// Opens a target; the error says what is wrong with it.
+    /// Opens the target at a log address. The error describes why it is unusable.
     pub(super) fn open(address: &Address, context: &Context<'_>) -> Result<Self, String> {
         match address {
             Address::Inet { host, ports: (port, _), .. } => {
@@ -53,7 +53,7 @@ impl Target {
         }
     }
 
-    /// Sends one message; an error means that it is lost.
+    /// Sends one message. On error, the message is dropped.
     #[inline]
     pub(super) fn send(&self, message: &[u8]) -> io::Result<()> {
         match self {
@@ -105,7 +105,8 @@ fn datagram(address: unix::SocketAddr) -> Result<Target, String> {
     }
 }
 
-/// A descriptor whose reader may be slow: writing to it never waits.
+/// Creates a target from a file descriptor, made non-blocking so that a slow reader cannot stall
+/// logging.
 fn descriptor(opened: io::Result<OwnedFd>) -> Result<Target, String> {
     let prepare = || {
         let descriptor = opened?;

@@ -1,4 +1,4 @@
-//! Lines against what haproxy wrote.
+//! Tests that compare log lines with output recorded from HAProxy.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use crate::exchange::{Cause, Exchange, Phase};
@@ -26,7 +26,8 @@ fn denied(exchange: &mut Exchange) {
     exchange.bytes_out = 192;
 }
 
-/// The words of recorded lines; date and addresses are the fixture's.
+/// The expected lines were recorded from HAProxy; the date and addresses come from the test
+/// fixture.
 #[test]
 fn built_in_lines() {
     assert_eq!(
@@ -87,7 +88,8 @@ fn timers_add_up() {
     assert_eq!(text, "1/1/2/5/0 70 70");
 }
 
-/// Not a test of speed on shared machines: `./tests/run --release -p lb-core --lib --ignored --nocapture httplog_cost`.
+/// Benchmark, too noisy for shared machines. Run it with `./tests/run --release -p lb-core --lib
+/// --ignored --nocapture httplog_cost`.
 #[test]
 #[ignore = "prints a measurement"]
 fn httplog_cost() {

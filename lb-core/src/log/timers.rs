@@ -1,11 +1,12 @@
-//! Timers of an exchange (manual 8.4): whole milliseconds between its moments.
+//! Timers of an exchange (HAProxy manual 8.4): whole milliseconds between its timing events.
 
 use crate::exchange::Times;
 use std::time::{Duration, Instant};
 
-/// Timers as logs print them; -1: the moment was not reached.
+/// Timer values as logged, in milliseconds; -1 means that the event was not reached.
 ///
-/// All are differences of whole milliseconds since the first byte, so that they add up.
+/// Events are truncated to whole milliseconds since the first byte before subtracting, so the
+/// timers add up exactly.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Timers {
     pub(crate) idle: i64,
@@ -46,7 +47,7 @@ impl Timers {
     }
 }
 
-/// Whole milliseconds, in 64-bit arithmetic.
+/// Converts a duration to whole milliseconds without 128-bit arithmetic.
 #[inline]
 fn millis(duration: Duration) -> i64 {
     i64::try_from(duration.as_secs()).unwrap_or(i64::MAX / 2000) * 1000 + i64::from(duration.subsec_millis())

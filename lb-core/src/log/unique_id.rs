@@ -1,13 +1,15 @@
-//! `unique-id-format` (manual 8.2.6): an id made when it is first asked for.
+//! Unique request IDs (`unique-id-format`, HAProxy manual 8.2.6), generated on first use.
 
 use crate::exchange::Exchange;
 
-/// The id of an exchange: made by the frontend's `unique-id-format` when first asked for, and kept. None without that
-/// format. It goes into requests (`unique-id-header`), logs (`%ID`) and expressions (`unique-id`).
+/// Returns the exchange's unique ID, rendering and caching the frontend's `unique-id-format` on
+/// first use. Returns `None` if no format is configured.
+///
+/// The ID is used by `unique-id-header`, `%ID` and the `unique-id` fetch.
 pub fn unique_id(exchange: &Exchange) -> Option<&[u8]> {
     if exchange.unique_id.get().is_none() {
         let (format, _) = exchange.frontend.unique_id.as_ref()?;
-        // The format itself does not ask for the id, which `compile` has made sure of.
+        // This cannot recurse: `compile` rejects a format that references the ID.
         let _ = exchange.unique_id.set(format.text(exchange));
     }
     exchange.unique_id.get().map(Vec::as_slice)
