@@ -1,4 +1,4 @@
-//! Compiled proxies, and the numbers that outlive a plan.
+//! Compiled frontends and backends, and their counters, which persist across reloads.
 
 mod backends;
 mod captured;
@@ -48,175 +48,184 @@ use std::time::Duration;
 /// A compiled frontend.
 #[derive(Debug)]
 pub struct Frontend {
-    /// The name.
+    /// Name of the `frontend` or `listen` section.
     pub name: String,
-    /// `description`.
+    /// Text of the `description` directive.
     pub description: Option<String>,
-    /// The id (`iid`).
+    /// Numeric proxy ID (`iid` in the statistics).
     pub id: u32,
-    /// `mode`.
+    /// Proxy mode, set by `mode`.
     pub mode: model::Mode,
-    /// Connections now, and `maxconn` (default: the process's).
+    /// Current connection count and its `maxconn` limit, which defaults to the global one.
     pub connections: Arc<Limit>,
-    /// Whether it accepts connections.
+    /// Controls whether the frontend accepts connections.
     pub gate: Arc<Gate>,
-    /// `maxconn` as the file has it.
+    /// The configured `maxconn`, unaffected by runtime API changes.
     pub maxconn: u32,
-    /// `rate-limit sessions`; 0: none.
+    /// Limit set by `rate-limit sessions`; 0 means unlimited.
     pub rate_limit: u32,
-    /// Timeouts.
+    /// Values of the `timeout` directives.
     pub timeouts: model::Timeouts,
-    /// `option idle-close-on-response`: a soft stop lets idle connections be, until their next answer or their time-out.
+    /// `option idle-close-on-response`: a soft stop leaves idle connections open until their next
+    /// response or their timeout.
     pub keeps_idle: bool,
-    /// Clients may begin with HTTP/2 in clear text (but for `option disable-h2-upgrade`).
+    /// Whether clients may start with cleartext HTTP/2. Cleared by `option disable-h2-upgrade`.
     pub turns_to_h2: bool,
-    /// Probes on silent clients, if any.
+    /// TCP keep-alive settings for client connections, if enabled.
     pub probes: Option<Probes>,
-    /// `option` switches.
+    /// Flags set by `option` directives.
     pub options: model::Options,
-    /// `option forwardfor` prepared.
+    /// Compiled `option forwardfor`.
     pub forwardfor: Option<ForwardFor>,
-    /// `option originalto` prepared.
+    /// Compiled `option originalto`.
     pub originalto: Option<ForwardFor>,
-    /// Rules.
+    /// The frontend's TCP and HTTP rulesets.
     pub rules: Rules,
-    /// `tcp-request inspect-delay`.
+    /// Maximum time to wait for request data (`tcp-request inspect-delay`).
     pub inspect_delay: Option<Duration>,
-    /// Some expression asks the kernel about clients' connections (`fc_rtt` and its like).
+    /// Whether any expression needs kernel TCP statistics of the client connection, such as
+    /// `fc_rtt`.
     pub asks_kernel: bool,
-    /// Content rules or what follows them read HTTP in `mode tcp`.
+    /// Whether content rules or later processing parse HTTP in `mode tcp`.
     pub reads_http: bool,
     /// `use_backend` rules in order.
     pub switching: Vec<Switch>,
-    /// Finds those of many `use_backend` rules whose conditions may hold.
+    /// Index that skips `use_backend` rules that cannot match. Only built for long rule lists.
     pub switch_selector: Option<Box<Selector>>,
-    /// All backends by name, for computed `use_backend` rules. Set once when the plan is whole.
+    /// All backends by name, for dynamic `use_backend` rules. Set once the whole plan is compiled.
     pub backends: OnceLock<Arc<Backends>>,
-    /// `default_backend`; for a `listen` section, itself. Set once when the plan is whole.
+    /// The `default_backend`, or a `listen` section's own backend. Set once the whole plan is
+    /// compiled.
     pub default_backend: OnceLock<Arc<Backend>>,
-    /// Where logs go, and how they look.
+    /// Log targets and formats.
     pub log: Logging,
-    /// `errorfile`, `errorloc`.
+    /// Error responses, set by `errorfile` and `errorloc`.
     pub replies: Arc<Replies>,
-    /// `monitor-uri`.
+    /// URI that the frontend answers itself for external health checks (`monitor-uri`).
     pub monitor_uri: Option<Vec<u8>>,
-    /// `monitor fail`: any that holds makes the monitor answer 503.
+    /// `monitor fail` conditions. If any is true, the monitor URI responds with 503.
     pub monitor_fail: Vec<Condition>,
-    /// `stats ...`: its statistics page.
+    /// Statistics page, configured by the `stats` directives.
     pub page: Option<Arc<Page>>,
-    /// `capture request header`, plus `declare capture request`: name (none for declared), length.
+    /// Header name and maximum length of each `capture request header`. Slots from
+    /// `declare capture request` have no name.
     pub request_captures: Vec<(Option<HeaderKey>, usize)>,
-    /// `capture response header`, plus `declare capture response`.
+    /// Header name and maximum length of each `capture response header`. Slots from
+    /// `declare capture response` have no name.
     pub response_captures: Vec<(Option<HeaderKey>, usize)>,
-    /// `capture cookie`: name and length.
+    /// Cookie name and maximum length from `capture cookie`.
     pub cookie_capture: Option<(Vec<u8>, usize)>,
-    /// `unique-id-format` and `unique-id-header`.
+    /// Compiled `unique-id-format` and optional `unique-id-header`.
     pub unique_id: Option<(Format, Option<HeaderKey>)>,
-    /// Header names for its clients, where they want some in a certain case.
+    /// Header name case adjustments for clients that require a specific case.
     pub cases: Option<Arc<Cases>>,
-    /// `compression`.
+    /// Settings of the `compression` directives.
     pub compression: Option<Compression>,
-    /// `filter opentelemetry` lines.
+    /// Filters declared with `filter opentelemetry`.
     pub filters: Box<[Arc<Filter>]>,
-    /// `http-err-codes`, `http-fail-codes`.
+    /// Status codes counted as errors (`http-err-codes`) and failures (`http-fail-codes`).
     pub status_codes: model::StatusCodes,
-    /// Numbers.
+    /// Statistics counters.
     pub stats: Arc<ProxyStats>,
-    /// The listeners, which hold it.
+    /// The frontend's listeners. Weak, because each listener holds a strong reference to the
+    /// frontend.
     pub listeners: Vec<Weak<Listener>>,
 }
 
 /// A compiled backend.
 #[derive(Debug)]
 pub struct Backend {
-    /// Rules may choose it; else they pass it over. It outlives plans.
+    /// Whether rules may select this backend; they skip an unpublished one. Persists across
+    /// reloads.
     pub published: Arc<AtomicBool>,
-    /// The name.
+    /// Name of the `backend` or `listen` section.
     pub name: String,
-    /// `description`.
+    /// Text of the `description` directive.
     pub description: Option<String>,
-    /// The id (`iid`).
+    /// Numeric proxy ID (`iid` in the statistics).
     pub id: u32,
-    /// What a command made it of; none: it stands in the file.
+    /// Source section of a backend added through the runtime API; `None` for one from the
+    /// configuration.
     pub section: Option<Arc<model::Proxy>>,
-    /// `mode`.
+    /// Proxy mode, set by `mode`.
     pub mode: model::Mode,
-    /// Timeouts.
+    /// Values of the `timeout` directives.
     pub timeouts: model::Timeouts,
-    /// Probes on silent servers, if any.
+    /// TCP keep-alive settings for server connections, if enabled.
     pub probes: Option<Probes>,
-    /// `option` switches.
+    /// Flags set by `option` directives.
     pub options: model::Options,
-    /// `option forwarded` prepared.
+    /// Compiled `option forwarded`.
     pub forwarded: Option<Forwarded>,
-    /// `option forwardfor` prepared.
+    /// Compiled `option forwardfor`.
     pub forwardfor: Option<ForwardFor>,
-    /// `option originalto` prepared.
+    /// Compiled `option originalto`.
     pub originalto: Option<ForwardFor>,
-    /// Rules.
+    /// The backend's TCP and HTTP rulesets.
     pub rules: Rules,
-    /// `stats ...`: its statistics page; of a `listen` section the frontend has it.
+    /// Statistics page, configured by the `stats` directives. In a `listen` section, the frontend
+    /// holds it instead.
     pub page: Option<Arc<Page>>,
-    /// `tcp-request inspect-delay`.
+    /// Maximum time to wait for request data (`tcp-request inspect-delay`).
     pub inspect_delay: Option<Duration>,
-    /// `tcp-response inspect-delay`.
+    /// Maximum time to wait for response data (`tcp-response inspect-delay`).
     pub response_delay: Option<Duration>,
-    /// Content rules or what follows them read HTTP in `mode tcp`.
+    /// Whether content rules or later processing parse HTTP in `mode tcp`.
     pub reads_http: bool,
-    /// `persist rdp-cookie`: the name of the cookie that names a server.
+    /// Name of the RDP cookie that selects a server (`persist rdp-cookie`).
     pub rdp_cookie: Option<Vec<u8>>,
     /// `use-server` rules in order.
     pub use_server: Vec<UseServer>,
-    /// Finds those of many `use-server` rules whose conditions may hold.
+    /// Index that skips `use-server` rules that cannot match. Only built for long rule lists.
     pub server_selector: Option<Box<Selector>>,
-    /// Header names for its servers.
+    /// Header name case adjustments for servers that require a specific case.
     pub cases: Option<Arc<Cases>>,
-    /// `compression`.
+    /// Settings of the `compression` directives.
     pub compression: Option<Compression>,
-    /// `filter opentelemetry` lines.
+    /// Filters declared with `filter opentelemetry`.
     pub filters: Box<[Arc<Filter>]>,
     /// `stick` rules in order.
     pub stick: Vec<Stick>,
-    /// The servers in file order, behind them those that commands have added.
+    /// Servers in configuration order, followed by those added through the runtime API.
     pub servers: Arc<Lineup>,
-    /// Directories that know more servers of it.
+    /// Service discovery sources that supply additional servers.
     pub discoveries: Vec<Arc<Discovery>>,
-    /// The checks of its servers.
+    /// Health checks of the backend's servers.
     pub watches: ArcSwap<Vec<Arc<Watch>>>,
-    /// A number that stands for what its section says about checks.
+    /// Fingerprint of the section's health check settings.
     pub checks: u64,
-    /// The announcer that tells about its servers.
+    /// Reports state changes of the backend's servers.
     pub announcer: Arc<Announcer>,
-    /// What its servers share: its load and its queues.
+    /// Server pool state shared by all servers: load and queues.
     pub farm: Arc<Farm>,
-    /// The algorithm, with its state and the queue of the backend.
+    /// Load balancing algorithm, with its state and the backend's queue.
     pub balance: Balance,
-    /// `retries`.
+    /// Maximum number of retries after a failed attempt (`retries`).
     pub retries: u32,
-    /// `retry-on`, as flags.
+    /// Failures that trigger a retry (`retry-on`).
     pub retry_on: RetryOn,
-    /// `cookie`.
+    /// Cookie persistence settings (`cookie`).
     pub cookie: Option<model::Cookie>,
-    /// `http-reuse`.
+    /// Policy for reusing idle server connections (`http-reuse`).
     pub http_reuse: model::HttpReuse,
-    /// `fullconn`.
+    /// Backend load at which servers reach their `maxconn` (`fullconn`).
     pub fullconn: u32,
-    /// `errorfile`, `errorloc`.
+    /// Error responses, set by `errorfile` and `errorloc`.
     pub replies: Arc<Replies>,
-    /// Where changes of its servers are logged; none: nowhere.
+    /// Logger for server state changes; `None` disables these messages.
     pub logger: Option<Arc<Logger>>,
-    /// Numbers.
+    /// Statistics counters.
     pub stats: Arc<ProxyStats>,
 }
 
 impl Backend {
-    /// Rules may choose it (`unpublish backend`).
+    /// Returns whether rules may select this backend (see `unpublish backend`).
     #[inline]
     pub fn is_published(&self) -> bool {
         self.published.load(Ordering::Relaxed)
     }
 
-    /// The server that the client's RDP cookie names.
+    /// Returns the server designated by the client's RDP cookie.
     pub fn rdp_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
         let name = self.rdp_cookie.as_ref()?;
         let rdp::Cookie::Found(value) = rdp::cookie(exchange.peeked.as_ref()?.request.filled(), name) else {
@@ -229,12 +238,12 @@ impl Backend {
     }
 }
 
-/// Counts an exchange among its backend's sessions for as long as it lives.
+/// RAII guard that counts an exchange in its backend's current sessions.
 #[derive(Debug)]
 pub struct InBackend(Arc<Backend>);
 
 impl InBackend {
-    /// Counts one more.
+    /// Increments the backend's current session count until the guard is dropped.
     pub fn new(backend: Arc<Backend>) -> Self {
         let now = backend.stats.current.fetch_add(1, Ordering::Relaxed) + 1;
         if now > backend.stats.current_max.load(Ordering::Relaxed) {
@@ -252,7 +261,7 @@ impl Drop for InBackend {
 
 /// Rulesets of a proxy.
 #[derive(Debug, Default)]
-#[allow(missing_docs)] // each is the keyword of that name
+#[allow(missing_docs)] // each field is named after its configuration keyword
 pub struct Rules {
     pub tcp_request_connection: Ruleset,
     pub tcp_request_session: Ruleset,
@@ -266,95 +275,101 @@ pub struct Rules {
     pub http_after_response: Ruleset,
 }
 
-/// `use_backend`.
+/// A compiled `use_backend` rule.
 #[derive(Debug)]
 pub struct Switch {
-    /// When.
+    /// The rule's `if` or `unless` condition.
     pub condition: Option<Condition>,
-    /// Which.
+    /// Backend to select when the rule applies.
     pub target: SwitchTarget,
 }
 
-/// What a `use_backend` rule names.
+/// Target of a `use_backend` rule.
 #[derive(Debug)]
 pub enum SwitchTarget {
-    /// A backend, set once when the plan is whole.
+    /// A backend with a static name, resolved once the whole plan is compiled.
     Fixed(OnceLock<Arc<Backend>>, String),
-    /// Computed for each request; a name that does not exist falls through to the default.
+    /// A name evaluated for each request. An unknown name falls back to the default backend.
     Computed(Format),
 }
 
-/// `use-server`.
+/// A compiled `use-server` rule.
 #[derive(Debug)]
 pub struct UseServer {
-    /// When.
+    /// The rule's `if` or `unless` condition.
     pub condition: Option<Condition>,
-    /// The server, or a computed name.
+    /// A fixed server (`Ok`), or a format that yields the server's name (`Err`).
     pub target: Result<Arc<Server>, Format>,
 }
 
-/// `option forwardfor` or `option originalto`, prepared.
+/// Compiled `option forwardfor` or `option originalto`.
 #[derive(Clone, Debug)]
 pub struct ForwardFor {
-    /// `header`.
+    /// Name of the header to add.
     pub header: HeaderKey,
-    /// `except`.
+    /// Networks (address and prefix length) for which the header is not added (`except`).
     pub except: Vec<(IpAddr, u8)>,
-    /// `if-none`.
+    /// Whether to add the header only if the request lacks it (`if-none`).
     pub if_none: bool,
 }
 
 /// `retry-on` as flags.
 #[derive(Clone, Debug, Default)]
-#[allow(missing_docs)] // each is the condition of that name
+#[allow(missing_docs)] // each field is named after its `retry-on` keyword
 pub struct RetryOn {
     pub conn_failure: bool,
     pub empty_response: bool,
     pub junk_response: bool,
     pub response_timeout: bool,
     pub zero_rtt_rejected: bool,
-    /// Status codes.
+    /// Response status codes that trigger a retry.
     pub statuses: Vec<u16>,
 }
 
 impl RetryOn {
-    /// Asks for more than a second attempt to connect: requests must be kept to be sent again.
+    /// Returns whether retries go beyond connection failures, so that requests must be buffered for
+    /// resending.
     pub fn needs_request(&self) -> bool {
         self.empty_response || self.junk_response || self.response_timeout || !self.statuses.is_empty()
     }
 }
 
-/// Where a frontend's logs go, and how they look.
+/// Log targets and formats of a frontend.
 #[derive(Debug, Default)]
 pub struct Logging {
-    /// The targets; none: nothing is logged.
+    /// Log targets; `None` disables logging.
     pub logger: Option<Arc<Logger>>,
-    /// The format of a finished exchange.
+    /// Log format for a finished exchange.
     pub format: Option<Format>,
-    /// The format, or an expression somewhere, names the address from which the server is connected to (`%bi`, `%bp`,
-    /// `bc_src`), which costs a system call.
+    /// Whether the log format or any expression uses the local address of the server connection
+    /// (`%bi`, `%bp`, `bc_src`), which costs a system call.
     pub asks_near: bool,
-    /// An expression names the other one (`bc_dst`), which costs another.
+    /// Whether any expression uses the remote address of the server connection (`bc_dst`), which
+    /// costs a system call.
     pub asks_far: bool,
-    /// An expression asks for what the kernel knows of the connection to the server (`bc_rtt`).
+    /// Whether any expression needs kernel TCP statistics of the server connection, such as
+    /// `bc_rtt`.
     pub asks_server_kernel: bool,
-    /// An expression asks for the TLS session of the connection to the server (`ssl_bc`), or its certificate.
+    /// Whether any expression needs the TLS session (`ssl_bc`) or certificate of the server
+    /// connection.
     pub asks_server_tls: bool,
-    /// The format asks for nothing that only the end can tell: the line is written when the server is connected, as
-    /// HAProxy does in `mode tcp`.
+    /// Whether to log as soon as the server is connected, as HAProxy does in `mode tcp` when the
+    /// format has no field that depends on the end of the session.
     pub early: bool,
-    /// The format is the default one of `mode http`, of which HAProxy writes a line for requests that it can read only.
+    /// Whether the format is the default of `mode http`, with which HAProxy only logs requests that
+    /// it could parse.
     pub readable_only: bool,
-    /// The start of the line of a connection that became no session.
+    /// Prefix of the log line for a connection that failed before becoming a session.
     pub refusal: Option<Format>,
-    /// `error-log-format`.
+    /// Compiled `error-log-format`.
     pub error_format: Option<Format>,
     /// Lines logged so far (`%lc`).
     pub lines: AtomicU32,
 }
 
 impl Logging {
-    /// The addresses of a server's connection that somebody asks for, this side's first.
+    /// Returns the local and remote address of a server connection, each only if the configuration
+    /// uses it.
     #[inline]
     pub(crate) fn ends_of(&self, io: &Io) -> (Option<SocketAddr>, Option<SocketAddr>) {
         let near = if self.asks_near { io.near() } else { None };
@@ -362,7 +377,8 @@ impl Logging {
         (near, far)
     }
 
-    /// Asks the kernel and the TLS library about a server's connection, where somebody wants to know.
+    /// Records the RTT and TLS session of a server connection, each only if the configuration uses
+    /// it.
     #[inline]
     pub(crate) fn measure(&self, io: &Io, connection: &mut ServerConnection) {
         if self.asks_server_kernel
@@ -379,7 +395,7 @@ impl Logging {
 }
 
 impl Logging {
-    /// Lines logged before this one (`%lc`).
+    /// Returns the number of lines logged so far (`%lc`).
     pub fn count(&self) -> u32 {
         self.lines.load(Ordering::Relaxed)
     }

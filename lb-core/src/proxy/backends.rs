@@ -1,4 +1,4 @@
-//! The backends of a plan: those of its file, and those that commands add and remove.
+//! The backends of a plan, both configured and added at runtime.
 
 use super::Backend;
 use arc_swap::{ArcSwap, Guard};
@@ -13,7 +13,7 @@ pub struct Backends {
     editing: Mutex<()>,
 }
 
-/// All backends at one time, in the order of the file, behind them those that commands have added.
+/// Snapshot of all backends, in configuration order followed by those added at runtime.
 #[derive(Debug, Default)]
 pub struct Roster {
     all: Vec<Arc<Backend>>,
@@ -26,7 +26,7 @@ impl Roster {
         Self { all, by_name }
     }
 
-    /// The backend of that name.
+    /// Returns the backend with this name.
     #[inline]
     pub fn named(&self, name: &str) -> Option<&Arc<Backend>> {
         self.all.get(*self.by_name.get(name)?)
@@ -42,31 +42,31 @@ impl Deref for Roster {
 }
 
 impl Backends {
-    /// A list of these backends.
+    /// Creates the list from its initial backends.
     pub fn new(all: Vec<Arc<Backend>>) -> Self {
         Self { now: ArcSwap::from_pointee(Roster::new(all)), editing: Mutex::default() }
     }
 
-    /// The backends of now, for a glance.
+    /// Returns a cheap guard on the current backends, for short-lived access.
     #[inline]
     pub fn load(&self) -> Guard<Arc<Roster>> {
         self.now.load()
     }
 
-    /// The backends of now, for longer.
+    /// Returns an owned snapshot of the current backends, for long-lived access.
     pub fn snapshot(&self) -> Arc<Roster> {
         self.now.load_full()
     }
 
-    /// The backend of that name.
+    /// Returns the current backend with this name.
     pub fn find(&self, name: &str) -> Option<Arc<Backend>> {
         self.load().named(name).cloned()
     }
 
-    /// Changes them, one change at a time.
+    /// Applies a change to a copy of the list and publishes it. Concurrent changes are serialised.
     ///
     /// # Errors
-    /// What the change finds wrong; nothing is changed then.
+    /// Propagates the error from `change`, leaving the list unchanged.
     pub(crate) fn edit<T>(
         &self,
         change: impl FnOnce(&mut Vec<Arc<Backend>>) -> Result<T, String>,

@@ -1,5 +1,5 @@
-//! Messages that could not be read, kept for operators: the last request of each frontend and the last response of each
-//! backend (`show errors`).
+//! Malformed messages captured for `show errors`: the latest request of each frontend and the
+//! latest response of each backend.
 
 use crate::process;
 use std::net::SocketAddr;
@@ -7,31 +7,31 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-/// A message that could not be read.
+/// A captured message that failed to parse.
 #[derive(Debug)]
 pub struct Capture {
-    /// The number among all of the process, from 0.
+    /// Process-wide sequence number of the capture, starting at 0.
     pub event: u64,
-    /// When it came.
+    /// Time at which the message was received.
     pub at: SystemTime,
-    /// The other side's proxy, by name and number: a response's frontend. A bad request has no backend.
+    /// Name and ID of the frontend, for a response. `None` for a request, which has no backend yet.
     pub other: Option<(String, u32)>,
-    /// The server that sent it, by name and number.
+    /// Name and ID of the server that sent the response.
     pub server: Option<(String, u32)>,
-    /// The client's address; none: it came to a unix socket.
+    /// Client address; `None` for a UNIX socket.
     pub src: Option<SocketAddr>,
-    /// The number of the `bind` line.
+    /// ID of the listener (`bind` line).
     pub listener: u32,
-    /// What was in the buffer.
+    /// Contents of the receive buffer.
     pub bytes: Box<[u8]>,
-    /// The buffer's size.
+    /// Capacity of the receive buffer.
     pub size: usize,
-    /// The first byte that must not be there.
+    /// Offset of the first invalid byte.
     pub position: usize,
 }
 
 impl Capture {
-    /// One that has just come, of a client and the `bind` line of that number.
+    /// Captures a message received just now from client `src` on the given listener.
     pub fn new(bytes: &[u8], size: usize, position: usize, src: Option<SocketAddr>, listener: u32) -> Self {
         Self {
             event: process::live().captured.fetch_add(1, Ordering::Relaxed),
@@ -47,17 +47,17 @@ impl Capture {
     }
 }
 
-/// The last of a kind.
+/// Slot that holds the most recent captured message.
 #[derive(Debug, Default)]
 pub struct Captured(Mutex<Option<Arc<Capture>>>);
 
 impl Captured {
-    /// Keeps one in the place of the last.
+    /// Stores a capture, replacing the previous one.
     pub fn put(&self, capture: Capture) {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(capture));
     }
 
-    /// The last one.
+    /// Returns the most recent capture.
     pub fn get(&self) -> Option<Arc<Capture>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

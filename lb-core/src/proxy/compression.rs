@@ -1,4 +1,5 @@
-//! Which responses are compressed, and how (manual 4.2 "compression algo").
+//! Selection of the responses to compress and of the algorithm (HAProxy manual 4.2,
+//! `compression algo`).
 
 use crate::http::header::list_elements;
 use crate::http::message::{Framing, Method, Response, Version};
@@ -6,16 +7,16 @@ use crate::http::{HeaderId, HeaderKey, Headers};
 use haproxy_cfg_parser::model::Proxy;
 use std::sync::LazyLock;
 
-/// An algorithm.
+/// An HTTP compression algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Algorithm {
-    /// The body stays as it is.
+    /// No compression; the body is unchanged.
     Identity,
-    /// RFC 1952.
+    /// The gzip format (RFC 1952).
     Gzip,
-    /// RFC 1950.
+    /// The zlib format (RFC 1950).
     Deflate,
-    /// RFC 1951, as browsers take it for `deflate` as well.
+    /// Raw DEFLATE (RFC 1951), which browsers also accept as `deflate`.
     RawDeflate,
 }
 
@@ -27,7 +28,7 @@ impl Algorithm {
         ("raw-deflate", Self::RawDeflate),
     ];
 
-    /// What the client knows it by; none: it has no need to know.
+    /// Returns the `Content-Encoding` token, or `None` for `identity`.
     pub fn token(self) -> Option<&'static str> {
         match self {
             Self::Identity => None,
@@ -37,16 +38,16 @@ impl Algorithm {
     }
 }
 
-/// What the `compression` lines of a section say.
+/// Settings from a section's `compression` directives.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Compression {
-    /// `algo`, the last one first.
+    /// Algorithms from `compression algo`, in reverse order of declaration.
     algorithms: Vec<Algorithm>,
-    /// `type`, in lower case; none: all.
+    /// Lowercased MIME types from `compression type`; empty means all.
     types: Vec<Vec<u8>>,
-    /// `minsize-res`.
+    /// Minimum response size to compress (`compression minsize-res`).
     smallest: u64,
-    /// `offload`: servers are not asked to compress.
+    /// Whether to remove `Accept-Encoding` so that servers do not compress (`compression offload`).
     pub offload: bool,
 }
 
@@ -56,7 +57,7 @@ static ETAG: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"etag"));
 static VARY: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"vary"));
 
 impl Compression {
-    /// From the lines of a section; none: they ask for nothing.
+    /// Reads a section's `compression` directives. Returns `None` if they set nothing.
     pub fn of(proxy: &Proxy) -> Option<Self> {
         let mut said = Self::default();
         for (keyword, words, _) in &proxy.others {
@@ -93,7 +94,7 @@ impl Compression {
         }
     }
 
-    /// The algorithm that the client likes best of those that there are.
+    /// Returns the configured algorithm that the client prefers according to `Accept-Encoding`.
     pub fn choose(&self, request: &Headers) -> Option<Algorithm> {
         if request.first_of(HeaderId::UserAgent).is_some_and(is_confused) {
             return None;
@@ -118,12 +119,12 @@ impl Compression {
         best.map(|(_, algorithm)| algorithm).or_else(plain)
     }
 
-    /// The section names algorithms.
+    /// Returns whether any algorithm is configured.
     pub fn is_active(&self) -> bool {
         !self.algorithms.is_empty()
     }
 
-    /// Responses of that type and size are compressed.
+    /// Returns whether the response's content type and size qualify for compression.
     fn wants(&self, response: &Response) -> bool {
         let kind = response.headers.first_of(HeaderId::ContentType);
         if kind.is_some_and(|kind| starts_with(kind, b"multipart")) {
@@ -139,7 +140,8 @@ impl Compression {
     }
 }
 
-/// Makes a response one whose body is compressed; false: it stays as it is.
+/// Rewrites the response head for a compressed body. Returns false, changing nothing, if the
+/// response must not be compressed.
 pub fn adapt(said: &Compression, algorithm: Algorithm, asked: Method, response: &mut Response) -> bool {
     let headers = &response.headers;
     let stays = |value: &[u8]| list_elements(value).any(|word| word.eq_ignore_ascii_case(b"no-transform"));
@@ -158,7 +160,7 @@ pub fn adapt(said: &Compression, algorithm: Algorithm, asked: Method, response: 
     if is_kept || !said.wants(response) {
         return false;
     }
-    // The compressed body is another sequence of bytes than the one that the tag stands for.
+    // Compression changes the bytes, so a strong `ETag` must become weak.
     let weak = tags.first().filter(|tag| tag.starts_with(b"\"")).map(|tag| [b"W/", *tag].concat());
     let headers = &mut response.headers;
     if let Some(weak) = weak {
@@ -192,7 +194,7 @@ fn vary_by_encoding(headers: &mut Headers) {
     });
 }
 
-/// Takes the request's wish away, so that no server compresses.
+/// Removes `Accept-Encoding` from the request so that the server does not compress.
 pub fn hide(request: &mut Headers) {
     request.remove(&ACCEPT);
 }
@@ -201,8 +203,8 @@ fn starts_with(value: &[u8], start: &[u8]) -> bool {
     value.get(..start.len()).is_some_and(|value| value.eq_ignore_ascii_case(start))
 }
 
-/// Browsers of the last century, which take compressed bodies for what they are not: all `Mozilla/4` but Internet Explorer 6 with
-/// its last patches, and later ones.
+/// Returns whether the user agent mishandles compressed bodies: any `Mozilla/4` except Internet
+/// Explorer 6 SP2 and later.
 fn is_confused(agent: &[u8]) -> bool {
     let Some(rest) = agent.strip_prefix(b"Mozilla/4") else { return false };
     let Some(at) = memchr::memmem::find(rest, b"MSIE ") else { return true };
@@ -213,7 +215,7 @@ fn is_confused(agent: &[u8]) -> bool {
     }
 }
 
-/// A quality (RFC 9110 12.4.2) in thousandths.
+/// Parses a quality value (RFC 9110 12.4.2) into thousandths.
 fn thousandths(text: &[u8]) -> u32 {
     let digit = |index: usize| {
         text.get(index).filter(|byte| byte.is_ascii_digit()).map_or(0, |byte| u32::from(byte - b'0'))

@@ -1,13 +1,13 @@
-//! Numbers of proxies and servers; they outlive plans.
+//! Statistics counters of proxies and servers, which persist across reloads.
 
 use super::{Captured, Latency};
 use crate::thread::{Counter, PerThread, Rate};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, AtomicU64};
 
-/// Numbers of a proxy that each thread counts for itself. Names follow the statistics columns (management guide 9.1).
+/// Per-thread counters of a proxy, named after the statistics columns (management guide 9.1).
 #[derive(Debug, Default)]
-#[allow(missing_docs)] // each is the statistics column of that name
+#[allow(missing_docs)] // each field is named after its statistics column
 pub struct ProxyCounters {
     pub conn_tot: Counter,
     pub sess_tot: Counter,
@@ -41,44 +41,46 @@ pub struct ProxyCounters {
     pub reuse: Counter,
     /// Responses by class: 1xx to 5xx, then others.
     pub hrsp: [Counter; 6],
-    /// Sums over the last 1024 requests, in milliseconds: queue, connect, response, total.
+    /// Sliding sums of the queue, connect, response and total times over the last 1024 requests, in
+    /// milliseconds.
     pub times: [Counter; 4],
-    /// Largest of each of the four times, in milliseconds.
+    /// Maximum queue, connect, response and total times, in milliseconds.
     pub times_max: [Counter; 4],
-    /// Histograms of times, once there is one.
+    /// Latency histograms, allocated on first use.
     pub latency: OnceLock<Box<Latency>>,
     pub conn_rate: Rate,
     pub sess_rate: Rate,
     pub req_rate: Rate,
 }
 
-/// Numbers of one side (frontend or backend) of a proxy; they outlive plans.
+/// Statistics of a frontend or backend, which persist across reloads.
 #[derive(Debug)]
 pub struct ProxyStats {
     /// Per-thread counters.
     pub counters: PerThread<ProxyCounters>,
-    /// Sessions now (`scur`).
+    /// Current number of sessions (`scur`).
     pub current: AtomicU32,
-    /// Most sessions at once (`smax`).
+    /// Peak number of concurrent sessions (`smax`).
     pub current_max: AtomicU32,
-    /// Backends: requests waiting in the backend's own queue (`qcur`) ...
+    /// Number of requests waiting in the backend's own queue (`qcur`).
     pub queued: AtomicU32,
-    /// ... and the most there were (`qmax`).
+    /// Peak length of the backend's queue (`qmax`).
     pub queued_max: AtomicU32,
-    /// Milliseconds since the start of the process of the last session (`lastsess`); 0: none yet.
+    /// Time of the last session, in milliseconds since process start (`lastsess`); 0 if there has
+    /// been none.
     pub last_session: AtomicU64,
-    /// Milliseconds since the start of the process of the last change of state (`lastchg`).
+    /// Time of the last state change, in milliseconds since process start (`lastchg`).
     pub changed: AtomicU64,
-    /// How often the backend lost its last server (`chkdown`).
+    /// Number of times the backend lost its last available server (`chkdown`).
     pub downs: AtomicU64,
-    /// Milliseconds that it had none, up to the last change.
+    /// Total time without an available server up to the last state change, in milliseconds.
     pub downtime: AtomicU64,
-    /// The last message that could not be read: of a frontend a request, of a backend a response.
+    /// Most recent malformed message: a request for a frontend, a response for a backend.
     pub unread: Captured,
 }
 
 impl ProxyStats {
-    /// All zero, for `threads` traffic threads.
+    /// Creates zeroed statistics for `threads` traffic threads.
     pub fn new(threads: usize) -> Self {
         Self {
             counters: PerThread::new(threads),

@@ -1,4 +1,4 @@
-//! Histograms of times of exchanges: recorded by each thread for itself, added up when someone asks.
+//! Latency histograms of exchanges, recorded per thread and summed on demand.
 
 use crate::exchange::{Spent, Times};
 use crate::thread::Counter;
@@ -10,13 +10,13 @@ pub const BOUNDS: [u64; 14] = [
     10_000_000,
 ];
 
-/// The buckets; the last is for what is above the last bound.
+/// Number of buckets, including an overflow bucket above the last bound.
 pub const BUCKETS: usize = BOUNDS.len() + 1;
 
-/// Queue, connect, response, total.
+/// Number of timed stages: queue, connect, response and total.
 pub const STAGES: usize = 4;
 
-/// The bucket that a time falls into.
+/// Returns the index of the bucket for a duration in microseconds.
 #[inline]
 pub(crate) fn bucket(micros: u64) -> usize {
     if micros <= BOUNDS[0] { 0 } else { BOUNDS.partition_point(|bound| *bound < micros) }
@@ -30,19 +30,19 @@ pub struct Latency {
 
 #[derive(Debug, Default)]
 struct Histogram {
-    /// How many fell into each bucket; those above the last bound are in the last.
+    /// Sample count per bucket. The last bucket counts samples above the last bound.
     buckets: [Counter; BUCKETS],
-    /// Sum in microseconds.
+    /// Sum of all samples, in microseconds.
     sum: Counter,
 }
 
 impl Latency {
-    /// Records an exchange that ends `now`. Times of stages that it did not reach are not recorded.
+    /// Records an exchange that ends at `now`, skipping the stages that it did not reach.
     pub fn record(&self, times: &Times, now: Instant) {
         self.add(&times.spent(now));
     }
 
-    /// Counts times that are known.
+    /// Records stage durations that have already been computed.
     pub(crate) fn add(&self, spent: &Spent) {
         for (histogram, stage) in self.histograms.iter().zip(spent.stages()) {
             if !stage.is_reached {
@@ -57,7 +57,8 @@ impl Latency {
         }
     }
 
-    /// How many fell into each bucket of one histogram over threads, and their sum in microseconds.
+    /// Sums one stage's histogram over all threads. Returns the bucket counts and the total in
+    /// microseconds.
     pub fn total<'a>(threads: impl Iterator<Item = &'a Box<Self>>, index: usize) -> ([u64; BUCKETS], u64) {
         let (mut counts, mut sum) = ([0_u64; BUCKETS], 0_u64);
         for histogram in threads.filter_map(|thread| thread.histograms.get(index)) {

@@ -1,4 +1,4 @@
-//! Where connections are accepted, and the way from there to the frontend that a reload has put in place.
+//! Listeners, and how their connections find the current frontend after a reload.
 
 use super::{Frontend, ProxyCounters, ProxyStats};
 use crate::peers::Section;
@@ -10,80 +10,85 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Where connections come from that lb makes itself (`rhttp@BACKEND/SERVER`), and how they are.
+/// Target and state of a reverse HTTP listener (`rhttp@BACKEND/SERVER`), whose connections lb opens
+/// itself.
 #[derive(Debug)]
 pub struct Calls {
-    /// The backend of the server that is connected to.
+    /// Name of the backend that contains the target server.
     pub backend: String,
-    /// The server.
+    /// Name of the server to connect to.
     pub server: String,
-    /// `nbconn`: how many connections there are to be.
+    /// Number of connections to keep open (`nbconn`).
     pub connections: u32,
-    /// How many there are.
+    /// Number of connections currently open.
     pub standing: AtomicU32,
-    /// What the log was told last: see [`crate::listen`].
+    /// Connection status that was logged last; see [`crate::listen`].
     pub told: AtomicU8,
 }
 
-/// One `bind` address.
+/// A listener for one `bind` address.
 #[derive(Debug)]
 pub struct Listener {
-    /// `name`, else the number as HAProxy names it (`sock-1`).
+    /// The `name` option, or else a HAProxy-style default such as `sock-1`.
     pub name: String,
-    /// The id within the frontend.
+    /// Listener ID, unique within the frontend.
     pub id: u32,
     /// The address as logs and statistics print it.
     pub address: String,
     /// The bound port; 0 for none.
     pub port: u16,
-    /// The address that every connection to it reaches; none: a wildcard, or no TCP.
+    /// Local address of every accepted connection; `None` for a wildcard or non-TCP listener.
     pub bound: Option<SocketAddr>,
-    /// `accept-proxy`.
+    /// Whether connections start with a PROXY protocol header (`accept-proxy`).
     pub accept_proxy: bool,
-    /// `accept-netscaler-cip`: the number that the header starts with.
+    /// Magic number that starts the NetScaler client IP header (`accept-netscaler-cip`).
     pub accept_netscaler: Option<u32>,
-    /// `proto`: its clients speak HTTP/2, or HTTP/1; none: they choose.
+    /// Protocol forced by `proto`: true for HTTP/2, false for HTTP/1. With `None`, the client
+    /// chooses.
     pub(crate) protocol: Option<bool>,
-    /// `proto none`: no connection goes on as HTTP.
+    /// Whether connections are never upgraded to HTTP (`proto none`).
     pub(crate) stays_tcp: bool,
-    /// `ssl`: what makes sessions for its clients.
+    /// TLS settings for client sessions (`ssl`).
     pub(crate) tls: Option<Arc<Endpoint>>,
-    /// A `stats socket` of that level; none: it feeds a frontend.
+    /// Access level of a `stats socket`; `None` for a frontend's listener.
     pub level: Option<model::Level>,
-    /// Peers connect here.
+    /// The `peers` section whose connections this listener accepts.
     pub(crate) peers: Option<Arc<Section>>,
-    /// Nothing is listened to: lb makes its connections.
+    /// Reverse HTTP state. If set, lb opens the connections instead of listening.
     pub(crate) calls: Option<Calls>,
-    /// `expose-fd listeners`: its sessions may take all listening sockets.
+    /// Whether clients may retrieve all listening sockets (`expose-fd listeners`).
     pub exposes: bool,
-    /// `cluster-write`: its sessions may change what other nodes have, too.
+    /// Whether clients may make changes that replicate to other cluster nodes (`cluster-write`).
     pub shares: bool,
-    /// Connections now, and `maxconn` (0: none of its own).
+    /// Current connection count and the listener's own `maxconn` (0 if unset).
     pub connections: Arc<Limit>,
-    /// Counters of its own (`option socket-stats`).
+    /// Per-listener counters (`option socket-stats`).
     pub stats: Option<Arc<ProxyStats>>,
-    /// `guid-prefix` with its number on the line.
+    /// GUID made of `guid-prefix` and the listener's index on its `bind` line.
     pub guid: Option<String>,
-    /// The frontend it feeds, once the plan is whole; none after a reload that gave its address to a successor.
+    /// The listener's frontend, set once the plan is compiled. Cleared when a reload passes the
+    /// address to a successor.
     pub frontend: arc_swap::ArcSwapOption<Frontend>,
-    /// After a reload, what accepts at its address now.
+    /// Listener that took over this address in a reload.
     pub successor: arc_swap::ArcSwapOption<Listener>,
-    /// A reload has taken its address away: nothing more is accepted, and its idle connections end.
+    /// Whether a reload has removed the address, so that accepting stops and idle connections
+    /// close.
     pub retired: AtomicBool,
-    /// Its connections end after their current request: a reload removed the address or changed who is admitted.
+    /// Whether connections must close after their current request, because a reload removed the
+    /// address or changed which clients are admitted.
     pub(crate) closing: AtomicBool,
-    /// The frontend that admitted its connections, kept for their last request once it is `closing`.
+    /// Frontend that admitted the connections, kept for their last request once `closing` is set.
     pub(crate) last_frontend: OnceLock<Arc<Frontend>>,
-    /// Leave to listen; none: the address is always this node's.
+    /// Listen lease of a VIP; `None` if the address always belongs to this node.
     pub permit: Option<Permit>,
-    /// Addresses among its own that are not always this node's, where others are.
+    /// VIPs covered by a listener that also serves addresses that always belong to this node.
     pub covered: Option<Covered>,
-    /// How this node finds out whether clients of addresses that are not always its own would be served.
+    /// Self-check that determines whether this node could serve clients of the listener's VIPs.
     pub probe: Option<Arc<Probe>>,
 }
 
 impl Listener {
-    /// One that nothing reaches, for expressions that ask for one where there is no client.
+    /// Creates a placeholder listener for evaluating expressions without a client connection.
     pub fn nowhere() -> Self {
         Self {
             name: String::new(),
@@ -115,7 +120,7 @@ impl Listener {
         }
     }
 
-    /// Counts on its own counters, where it has some.
+    /// Updates the listener's own counters, if it has any.
     #[inline]
     pub(crate) fn count(&self, count: impl FnOnce(&ProxyCounters)) {
         if let Some(stats) = &self.stats {
@@ -123,19 +128,22 @@ impl Listener {
         }
     }
 
-    /// The connections begin with a header that says whom they are from.
+    /// Returns whether connections start with a PROXY or NetScaler header that carries the client's
+    /// address.
     #[inline]
     pub fn announces(&self) -> bool {
         self.accept_proxy || self.accept_netscaler.is_some()
     }
 
-    /// The connections begin with something else than what they are for: such a header, or a TLS handshake.
+    /// Returns whether a PROXY header, NetScaler header or TLS handshake precedes the application
+    /// data.
     #[inline]
     pub(crate) fn has_prelude(&self) -> bool {
         self.announces() || self.tls.is_some()
     }
 
-    /// Leave that a connection goes on by: the listener's, or that of the address that it reached.
+    /// Returns the listen lease that governs a connection: the listener's own, or that of the VIP
+    /// that the connection reached.
     #[inline]
     pub fn permit_for(&self, reached: Option<SocketAddr>) -> Option<&Permit> {
         match (&self.permit, &self.covered) {
@@ -144,13 +152,14 @@ impl Listener {
         }
     }
 
-    /// The listener is at an address that this node has now, and lets go of in good order: it accepts until then.
+    /// Returns whether the listener serves a VIP that this node holds, so that it keeps accepting
+    /// until the VIP is handed over.
     pub fn outlasts_draining(&self) -> bool {
         let covered = || self.covered.as_ref().is_some_and(Covered::is_granted);
         self.permit.as_ref().map_or_else(covered, Permit::is_granted)
     }
 
-    /// A reload has taken its address away.
+    /// Returns whether a reload has removed the listener's address.
     #[inline]
     pub fn is_retired(&self) -> bool {
         self.retired.load(Ordering::Relaxed)
@@ -162,8 +171,8 @@ impl Listener {
         self.closing.load(Ordering::Relaxed)
     }
 
-    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`] it never
-    /// crosses a reload that changed who is admitted.
+    /// Returns the frontend for the next request of an open connection. Unlike [`Self::current`],
+    /// it never crosses a reload that changed which clients are admitted.
     pub(crate) fn serving(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) =
@@ -175,7 +184,8 @@ impl Listener {
         }
     }
 
-    /// Looks at the frontend that serves an open connection, without a count that all threads share.
+    /// Calls a closure with the frontend that serves an open connection, without touching the
+    /// reference count shared by all threads.
     pub fn look<T>(listener: &mut Arc<Self>, look: impl FnOnce(&Frontend) -> T) -> Option<T> {
         loop {
             if let Some(frontend) = &*listener.frontend.load() {
@@ -189,8 +199,11 @@ impl Listener {
         }
     }
 
-    /// The frontend that a connection's next request goes to; the connection moves on to the listener that has the
-    /// address now. A reload may take the frontend away at any time: it is asked for once, never found and then fetched.
+    /// Returns the frontend for a connection's next request, advancing `listener` to the one that
+    /// now owns the address.
+    ///
+    /// A reload can clear the frontend at any time, so it is loaded in one step instead of being
+    /// checked and then fetched.
     pub fn current(listener: &mut Arc<Self>) -> Option<Arc<Frontend>> {
         loop {
             if let Some(frontend) = listener.frontend.load_full() {

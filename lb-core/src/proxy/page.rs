@@ -1,4 +1,4 @@
-//! The statistics page of a proxy, as its lines have it (manual 4.2 "stats enable" and its kin).
+//! Settings of a proxy's statistics page (HAProxy manual 4.2, `stats enable` and related keywords).
 
 use crate::acl::Condition;
 use crate::exchange::{Cause, Exchange, Phase};
@@ -8,63 +8,66 @@ use crate::sample;
 use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
-/// Where the page is unless `stats uri` says otherwise.
+/// Default for `stats uri`.
 pub const DEFAULT_URI: &str = "/haproxy?stats";
-/// What is asked for the password unless `stats realm` says otherwise.
+/// Default authentication realm (`stats realm`).
 pub const DEFAULT_REALM: &str = "HAProxy Statistics";
 
-/// The page of a proxy.
+/// A proxy's compiled statistics page settings.
 #[derive(Debug)]
 pub struct Page {
-    /// `stats uri`: what the target begins with.
+    /// Request target prefix that selects the page (`stats uri`).
     pub uri: String,
-    /// `stats realm`.
+    /// Realm for HTTP basic authentication (`stats realm`).
     pub realm: String,
-    /// `stats auth`: names and passwords; empty: everybody may see it.
+    /// User names and passwords from `stats auth`. If empty, no authentication is required.
     pub users: Vec<(String, String)>,
-    /// `stats http-request`.
+    /// Access rules from `stats http-request`.
     pub rules: Ruleset,
-    /// `stats admin`: servers can be changed when one of these holds.
+    /// `stats admin` conditions. If any is true, the request may modify servers.
     pub admin: Vec<Condition>,
-    /// `stats refresh`, in seconds.
+    /// Auto-refresh interval in seconds (`stats refresh`).
     pub refresh: Option<u64>,
-    /// `stats scope`: names of proxies that are shown; empty: all.
+    /// Names of the proxies to show (`stats scope`); empty means all.
     pub scope: Vec<String>,
-    /// `stats hide-version`.
+    /// Whether to omit the version (`stats hide-version`).
     pub hide_version: bool,
-    /// `stats show-node`: its name; none inside: that of the process.
+    /// Node name to show (`stats show-node`); `Some(None)` uses the global one.
     pub node: Option<Option<String>>,
-    /// `stats show-desc`: its text; none inside: that of the process.
+    /// Description to show (`stats show-desc`); `Some(None)` uses the global one.
     pub description: Option<Option<String>>,
-    /// `stats show-legends`.
+    /// Whether to show extra details such as IDs and addresses (`stats show-legends`).
     pub legends: bool,
-    /// `stats show-modules`.
+    /// Whether to show the counters of modules (`stats show-modules`).
     pub modules: bool,
 }
 
 impl Page {
-    /// What logs name in a server's place.
+    /// Placeholder logged as the server name.
     pub const NAME: &str = "<STATS>";
 
-    /// The request is for the page: its target begins with `stats uri`, and its method is one that the page knows.
+    /// Returns whether the request is for this page: a GET, HEAD or POST whose target starts with
+    /// `stats uri`.
     pub fn is_asked(&self, request: &Request) -> bool {
         matches!(request.method, Method::Get | Method::Head | Method::Post)
             && self.target(request).starts_with(self.uri.as_bytes())
     }
 
-    /// What `stats uri` is compared with: the path with its query, or all of the target for one that is no path.
+    /// Returns the text to compare with `stats uri`: the path and query, or the full target if
+    /// `stats uri` is not a path.
     pub(crate) fn target<'a>(&self, request: &'a Request) -> &'a [u8] {
         if self.uri.starts_with('/') { request.path_and_query() } else { request.target() }
     }
 
-    /// The demand for a password, where the request has none that is right.
+    /// Returns a 401 response if authentication is required and the request lacks valid
+    /// credentials.
     pub fn challenge(&self, exchange: &Exchange) -> Option<Reply> {
         if self.users.is_empty() {
             return None;
         }
         let given = sample::basic_credentials(exchange);
         let known = given.is_some_and(|(user, password)| {
-            // All are looked at, so that the time does not tell how far a guess was right.
+            // Check every user, so that timing does not reveal a partial match.
             self.users.iter().fold(false, |found, (name, secret)| {
                 found | (*raw::bytes(name) == *user && same(&raw::bytes(secret), &password))
             })
@@ -79,13 +82,13 @@ impl Page {
         Some(Reply { message: Arc::new(message), denied: false, cause, phase })
     }
 
-    /// Servers may be changed by this request.
+    /// Returns whether this request may modify servers.
     pub fn is_admin(&self, exchange: &Exchange) -> bool {
         self.admin.iter().any(|condition| condition.holds(exchange))
     }
 }
 
-/// Compares secrets in a time that depends on their lengths only.
+/// Compares secrets in time that depends only on their lengths.
 fn same(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }

@@ -1,4 +1,5 @@
-//! Stickiness: servers that tables remember by keys of requests and responses (manual 4.2 "stick match", "stick on").
+//! Session persistence through stick tables, which map request or response keys to servers (HAProxy
+//! manual 4.2, `stick match` and `stick on`).
 
 use super::Backend;
 use crate::acl::Condition;
@@ -11,7 +12,7 @@ use haproxy_cfg_parser::model::{self, Mode, StickKind, StickRule};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Tables in which one exchange may have its server remembered, as in HAProxy.
+/// Maximum number of tables in which one exchange can store its server, as in HAProxy.
 const MAX_STORES: usize = 8;
 
 /// A compiled `stick` line.
@@ -24,7 +25,8 @@ pub struct Stick {
 }
 
 impl Stick {
-    /// Compiles the `stick` lines of a backend, and reports those beyond [`MAX_STORES`].
+    /// Compiles a backend's `stick` rules, and reports if they store into more than [`MAX_STORES`]
+    /// tables.
     pub(crate) fn compile_all(proxy: &model::Proxy, context: &mut Context<'_>) -> Vec<Self> {
         let tables = |is_counted: fn(&StickRule) -> bool| {
             let stores = proxy.stick.iter().filter(|rule| rule.kind != StickKind::Match && is_counted(rule));
@@ -41,7 +43,7 @@ impl Stick {
         }
         proxy.stick.iter().filter_map(|rule| Self::compile(rule, proxy, context)).collect()
     }
-    /// Compiles a line; on errors, records them and gives none.
+    /// Compiles one `stick` rule. On failure, records the errors in `context` and returns `None`.
     pub(crate) fn compile(rule: &StickRule, proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
         let place = match rule.kind {
             StickKind::StoreResponse if proxy.mode == Mode::Http => Place::HttpResponse,
@@ -75,7 +77,8 @@ impl Stick {
         of_sample(&self.table.spec, sample?)
     }
 
-    /// Has the table remember the exchange's server in the end, unless an earlier line does.
+    /// Queues the key, so that the exchange's server is stored under it once the server has
+    /// responded.
     fn note(&self, key: Key, exchange: &mut Exchange) {
         if exchange.sticky.len() < MAX_STORES {
             exchange.sticky.push((Arc::clone(&self.table), key));
@@ -88,8 +91,8 @@ fn is_noted(table: &Arc<Table>, exchange: &Exchange) -> bool {
 }
 
 impl Backend {
-    /// The server that the request is bound to: the one that it has by other means, else the one that a table remembers. What
-    /// is to be remembered of the request is noted.
+    /// Returns the server that the request must use: `direct` if set, otherwise one found in a
+    /// stick table. Also queues the request's keys for storing.
     #[inline]
     pub(crate) fn stuck_server(
         &self,
@@ -118,7 +121,7 @@ impl Backend {
         direct
     }
 
-    /// The server that an entry names, if it may be used.
+    /// Returns the server stored in an entry, if it is usable.
     fn remembered(&self, table: &Table, entry: &Entry) -> Option<Arc<Server>> {
         let servers = self.servers.load();
         let named = table.server(entry).and_then(|name| {
@@ -135,12 +138,12 @@ impl Backend {
         named.or_else(by_id).filter(|server| server.usable() || self.options.persist)
     }
 
-    /// Tables remember servers by what they answer.
+    /// Returns whether the backend has a `stick store-response` rule.
     pub(crate) fn sticks_to_answers(&self) -> bool {
         self.stick.iter().any(|rule| rule.kind == StickKind::StoreResponse)
     }
 
-    /// Has tables remember the server that has answered.
+    /// Stores the server that responded in the backend's stick tables.
     #[inline]
     pub(crate) fn remember(&self, exchange: &mut Exchange) {
         if !self.stick.is_empty() {

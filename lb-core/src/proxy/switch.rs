@@ -1,4 +1,4 @@
-//! Where rules send a request: `use_backend` and `use-server`.
+//! Content switching: evaluation of `use_backend` and `use-server` rules.
 
 use super::{Backend, Frontend, SwitchTarget, UseServer};
 use crate::acl::selector::{self, Walk};
@@ -7,7 +7,8 @@ use crate::server::Server;
 use std::sync::Arc;
 
 impl Frontend {
-    /// The backends that the frontend's lines name: the default, and those of `use_backend`.
+    /// Returns the backends that the frontend names statically, in `use_backend` and
+    /// `default_backend`.
     pub(crate) fn fixed_backends(&self) -> impl Iterator<Item = &Arc<Backend>> {
         let named = self.switching.iter().filter_map(|switch| match &switch.target {
             SwitchTarget::Fixed(backend, _) => backend.get(),
@@ -16,7 +17,7 @@ impl Frontend {
         named.chain(self.default_backend.get())
     }
 
-    /// The backend that the first `use_backend` rule which holds names, else the default.
+    /// Returns the backend of the first matching `use_backend` rule, or else the default backend.
     pub fn switch(&self, exchange: &Exchange) -> Option<Arc<Backend>> {
         let (selector, mut walk) = (self.switch_selector.as_deref(), Walk::default());
         let mut next = 0;
@@ -47,7 +48,7 @@ impl Frontend {
 }
 
 impl Backend {
-    /// The server of the first `use-server` rule that holds.
+    /// Returns the server of the first matching `use-server` rule.
     pub fn ruled_server(&self, exchange: &Exchange) -> Option<Arc<Server>> {
         let (selector, mut walk) = (self.server_selector.as_deref(), Walk::default());
         let mut next = 0;
