@@ -1,8 +1,8 @@
-//! The built-in error answers, byte for byte as HAProxy sends them.
+//! Built-in error responses, byte for byte as HAProxy sends them.
 
 use super::message::Message;
 
-/// Status, reason, the heading and the sentence of the page.
+/// Status code, reason phrase and body text of each page.
 const PAGES: &[(u16, &str, &str)] = &[
     (200, "OK", "Service ready."),
     (400, "Bad request", "Your browser sent an invalid request."),
@@ -35,7 +35,7 @@ const PAGES: &[(u16, &str, &str)] = &[
     (504, "Gateway Time-out", "The server didn't respond in time."),
 ];
 
-/// The built-in pages.
+/// Returns the built-in pages as responses.
 pub(super) fn pages() -> impl Iterator<Item = Message> {
     PAGES.iter().map(|(status, reason, sentence)| {
         let page = format!("<html><body><h1>{status} {reason}</h1>\n{sentence}\n</body></html>\n");
@@ -49,7 +49,7 @@ pub(super) fn pages() -> impl Iterator<Item = Message> {
     })
 }
 
-/// True for statuses that have a built-in page, which are those that `errorfile` may replace.
+/// Returns whether the status has a built-in page. Only those can be replaced with `errorfile`.
 pub(super) fn has_page(status: u16) -> bool {
     PAGES.iter().any(|(known, ..)| *known == status)
 }

@@ -1,4 +1,5 @@
-//! Rules: actions under conditions (manual 4.2, "http-request" and its kin).
+//! Rules: actions with optional conditions (HAProxy manual 4.2, `http-request` and related
+//! keywords).
 
 pub mod action;
 mod builtin;
@@ -14,7 +15,7 @@ pub use replies::{Replies, error_reply};
 pub use room::Room;
 pub use ruleset::{Kind, Reply, Ruleset, Verdict, Wait};
 
-/// True when an action, named with its ruleset (`http-request set-header`), has a behaviour here.
+/// Returns whether an action, qualified by its ruleset (`http-request set-header`), is implemented.
 pub fn supports(full_name: &str) -> bool {
     full_name.rsplit_once(' ').is_some_and(|(keyword, name)| {
         Kind::of(keyword).is_some_and(|kind| action::row(name, kind).is_some())

@@ -1,4 +1,4 @@
-//! The error answers of a proxy: its own over the built-in ones.
+//! Error responses of a proxy: configured pages, falling back to the built-in ones.
 
 use super::action::{Build, Error, Payload};
 use super::message::Message;
@@ -12,15 +12,15 @@ use std::sync::{Arc, LazyLock};
 static BUILTIN: LazyLock<HashMap<u16, Arc<Message>>> =
     LazyLock::new(|| builtin::pages().map(|page| (page.status, Arc::new(page))).collect());
 
-/// Answers that lb gives itself: `errorfile`s and `errorloc`s over the built-in pages.
+/// A proxy's custom error responses (`errorfile`, `errorloc`), which override the built-in pages.
 #[derive(Debug, Default)]
 pub struct Replies {
     own: HashMap<u16, Payload>,
 }
 
 impl Replies {
-    /// Reads a proxy's `errorfile`, `errorfiles`, `errorloc`, `errorloc302`, `errorloc303` and `http-error`; errors are
-    /// recorded.
+    /// Compiles a proxy's `errorfile`, `errorfiles`, `errorloc`, `errorloc302`, `errorloc303` and
+    /// `http-error` directives. Records errors in `context`.
     pub fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Self {
         let mut own = HashMap::new();
         for page in &proxy.error_pages {
@@ -48,24 +48,24 @@ impl Replies {
         Self { own }
     }
 
-    /// The proxy's own answer for a status.
+    /// Returns the proxy's custom response for a status, if it has one.
     pub(crate) fn own(&self, status: u16, exchange: &Exchange) -> Option<Arc<Message>> {
         Some(self.own.get(&status)?.message(exchange))
     }
 
-    /// The built-in page for a status, or (for a status without one) that of 500.
+    /// Returns the built-in page for a status, falling back to the 500 page.
     pub fn builtin(status: u16) -> Arc<Message> {
         let message = BUILTIN.get(&status).or_else(|| BUILTIN.get(&500));
         message.cloned().unwrap_or_else(|| Arc::new(Message::new(status)))
     }
 
-    /// True for statuses that have a page.
+    /// Returns whether the status has a built-in page.
     pub fn has_page(status: u16) -> bool {
         builtin::has_page(status)
     }
 }
 
-/// The pages of an `http-errors` section; the parser has made sure that it is there.
+/// Loads the pages of an `http-errors` section. The parser has checked that the section exists.
 pub(super) fn section(name: &str, context: &mut Context<'_>) -> HashMap<u16, Arc<Message>> {
     let set = context.config.http_errors.iter().find(|set| set.name == name);
     let files = set.map_or(&[][..], |set| &set.files);
@@ -85,12 +85,12 @@ fn read(file: &ErrorFile, context: &mut Context<'_>) -> Option<Arc<Message>> {
     }
 }
 
-/// `http-error`: an answer as `http-request return` gives it.
+/// Compiles an `http-error` directive, which takes the arguments of `http-request return`.
 fn reply(status: u16, args: &[ActionArg], place: &Place, context: &mut Context<'_>) -> Option<Payload> {
     let kind = Kind::HttpRequest;
     let proxy = context.proxy.map(|proxy| proxy.kind);
     match Payload::answer(&mut Build { args, kind, place: kind.place(proxy), context }) {
-        // `default-errorfiles`: the page that there would be without any.
+        // `default-errorfiles` selects the built-in page.
         Ok(Payload::Page(_)) => Some(Payload::Fixed(Replies::builtin(status))),
         Ok(payload) => Some(payload),
         Err(Error::Reported) => None,
@@ -101,7 +101,8 @@ fn reply(status: u16, args: &[ActionArg], place: &Place, context: &mut Context<'
     }
 }
 
-/// The answer for a status within an exchange: the backend's own, else the frontend's, else the built-in page.
+/// Returns the error response for a status: the backend's, else the frontend's, else the built-in
+/// page.
 pub fn error_reply(exchange: &Exchange, status: u16) -> Arc<Message> {
     let backend = exchange.backend.as_ref().and_then(|backend| backend.replies.own(status, exchange));
     let own = backend.or_else(|| exchange.frontend.replies.own(status, exchange));

@@ -1,14 +1,14 @@
-//! Room for rewriting: how much longer rules may make a head (manual 3.2 "tune.maxrewrite"), and what follows where that is
-//! not enough.
+//! Limits on how much rules may grow a message head (HAProxy manual 3.2, `tune.maxrewrite`), and
+//! handling of rewrites that exceed them.
 
 use super::{Kind, Reply, Verdict, error_reply};
 use crate::exchange::Exchange;
 
-/// How long a head may become.
+/// Size budget for rewriting a message head.
 #[derive(Clone, Copy, Debug)]
 pub struct Room {
     most: usize,
-    /// Bytes that are free for certain; counted anew when they are too few.
+    /// Lower bound on the free bytes, recomputed whenever a rewrite needs more.
     spare: usize,
 }
 
@@ -19,8 +19,8 @@ impl Default for Room {
 }
 
 impl Room {
-    /// For a head of `head` bytes beside which `waiting` bytes of its body have come, in a buffer of `size` bytes of which a
-    /// body leaves `reserve` free.
+    /// Computes the budget for a head of `head` bytes that shares a buffer of `size` bytes with
+    /// `waiting` bytes of body. The body always leaves `reserve` bytes free.
     pub(crate) fn new(size: usize, reserve: usize, head: usize, waiting: usize) -> Self {
         let most = size - waiting.min(size.saturating_sub(reserve.saturating_add(head)));
         Self { most, spare: most.saturating_sub(head) }
@@ -28,7 +28,8 @@ impl Room {
 }
 
 impl Exchange {
-    /// Takes so many bytes of the room for the response's head, or the request's; false: there are not as many.
+    /// Reserves `more` bytes in the request or response head, depending on `kind`. Returns false if
+    /// they do not fit.
     pub(crate) fn takes_room(&mut self, kind: Kind, more: usize) -> bool {
         let of_response = kind.is_response();
         let room = if of_response { &mut self.response_room } else { &mut self.request_room };
@@ -41,7 +42,8 @@ impl Exchange {
         fits
     }
 
-    /// A rule found no room: the exchange ends, unless `strict-mode off` has it go on.
+    /// Counts a rewrite that did not fit and responds with 500, unless `strict-mode off` is in
+    /// effect.
     #[cold]
     pub(crate) fn without_room(&mut self, kind: Kind) -> Verdict {
         self.frontend.stats.counters.mine().wrew.inc();

@@ -1,4 +1,4 @@
-//! A list of rules and what it leads to.
+//! Rulesets and the verdicts that they produce.
 
 use super::action::{self, Action};
 use super::message::Message;
@@ -13,27 +13,27 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// A list of rules that a section keeps.
+/// Type of a ruleset, which determines when its rules run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
-    /// `tcp-request connection`.
+    /// `tcp-request connection` rules.
     TcpConnection,
-    /// `tcp-request session`.
+    /// `tcp-request session` rules.
     TcpSession,
-    /// `tcp-request content`.
+    /// `tcp-request content` rules.
     TcpContent,
-    /// `tcp-response content`.
+    /// `tcp-response content` rules.
     TcpResponse,
-    /// `http-request`.
+    /// `http-request` rules.
     HttpRequest,
-    /// `http-response`.
+    /// `http-response` rules.
     HttpResponse,
-    /// `http-after-response`.
+    /// `http-after-response` rules.
     HttpAfterResponse,
 }
 
 impl Kind {
-    /// Every kind.
+    /// All ruleset types.
     pub const ALL: [Self; 7] = [
         Self::TcpConnection,
         Self::TcpSession,
@@ -44,7 +44,7 @@ impl Kind {
         Self::HttpAfterResponse,
     ];
 
-    /// The words that start its lines.
+    /// Returns the configuration keyword that introduces rules of this type.
     pub fn keyword(self) -> &'static str {
         match self {
             Self::TcpConnection => "tcp-request connection",
@@ -57,12 +57,12 @@ impl Kind {
         }
     }
 
-    /// The kind whose lines start with these words.
+    /// Returns the ruleset type for a configuration keyword.
     pub fn of(keyword: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|kind| kind.keyword() == keyword)
     }
 
-    /// Where its expressions stand in a section of this kind.
+    /// Returns the evaluation place of this ruleset's expressions in the given type of section.
     pub fn place(self, section: Option<ProxyKind>) -> Place {
         match self {
             Self::TcpConnection => Place::TcpConnection,
@@ -75,63 +75,63 @@ impl Kind {
         }
     }
 
-    /// The response is the message that its actions change.
+    /// Returns whether the ruleset's actions operate on the response.
     pub fn is_response(self) -> bool {
         matches!(self, Self::TcpResponse | Self::HttpResponse | Self::HttpAfterResponse)
     }
 }
 
-/// What a ruleset leads to.
+/// Result of running a rule or ruleset.
 #[derive(Clone, Debug)]
 pub enum Verdict {
-    /// All rules have run: go on.
+    /// No rule ended the ruleset; processing continues.
     Continue,
-    /// `allow`, `accept`: go on; the ruleset ended early.
+    /// `allow` or `accept`: skip the remaining rules and continue processing.
     Accept,
-    /// Answer with this.
+    /// Send this response.
     Reply(Reply),
-    /// `tarpit`: answer with this after `timeout tarpit`.
+    /// `tarpit`: send this response after `timeout tarpit`.
     Tarpit(Reply),
-    /// `use-service`: let it answer.
+    /// `use-service`: let this service produce the response.
     Service(Choice),
-    /// `reject`: close without an answer.
+    /// `reject`: close the connection without a response.
     Reject,
-    /// `close`: end the server's connection; what it has sent goes on.
+    /// `close`: close the server connection, but still forward the data already received.
     Close,
-    /// `silent-drop`: forget the connection without a word to the client; where that cannot be, with a word that goes no
-    /// farther than so many routers.
+    /// `silent-drop`: drop the connection without notifying the client. If that is impossible, send
+    /// a TCP reset with a low TTL.
     SilentDrop {
-        /// `rst-ttl`.
+        /// TTL of the reset packet (`rst-ttl`).
         ttl: u8,
     },
-    /// `switch-mode http`: what comes is HTTP.
+    /// `switch-mode http`: process the connection as HTTP.
     Http,
-    /// The rules go on after this.
+    /// Suspend the ruleset and resume it after this event.
     Wait(Wait),
 }
 
-/// What rules wait for.
+/// Event that a suspended ruleset waits for.
 #[derive(Clone, Copy, Debug)]
 pub enum Wait {
-    /// `do-resolve`: an answer to [`Exchange::lookup`].
+    /// `do-resolve`: the DNS response for [`Exchange::lookup`].
     Lookup,
-    /// `pause`: the time to pass.
+    /// `pause`: the end of this delay.
     Pause(Duration),
-    /// `wait-for-body`: the body, or so many bytes of it where that is not 0.
+    /// `wait-for-body`: arrival of the body, or of enough of it.
     Body {
-        /// The most that the wait may take.
+        /// Maximum time to wait.
         time: Duration,
-        /// How many bytes are enough.
+        /// Number of bytes that ends the wait; 0 waits for the whole body.
         at_least: usize,
     },
 }
 
-/// An answer that a rule gives.
+/// A response produced by a rule, with its accounting details.
 #[derive(Clone, Debug)]
 pub struct Reply {
-    /// The message.
+    /// Response to send.
     pub message: Arc<Message>,
-    /// Counts as denied (`dreq`, `dresp`).
+    /// Whether it counts as a denial (`dreq`, `dresp`).
     pub denied: bool,
     /// First character of the termination state.
     pub cause: Cause,
@@ -140,12 +140,12 @@ pub struct Reply {
 }
 
 impl Reply {
-    /// A refusal: `PR--` in request rules, `PH--` in response rules.
+    /// Creates a denial, logged as `PR--` in request rules and `PH--` in response rules.
     pub fn denied(message: Arc<Message>, kind: Kind) -> Self {
         Self { message, denied: true, cause: Cause::Proxy, phase: phase(kind) }
     }
 
-    /// An answer of lb's own: `LR--` in request rules, `LH--` in response rules.
+    /// Creates a local response, logged as `LR--` in request rules and `LH--` in response rules.
     pub fn local(message: Arc<Message>, kind: Kind) -> Self {
         Self { message, denied: false, cause: Cause::Local, phase: phase(kind) }
     }
@@ -155,11 +155,11 @@ fn phase(kind: Kind) -> Phase {
     if kind.is_response() { Phase::Headers } else { Phase::Request }
 }
 
-/// Rules of one kind, in order.
+/// An ordered list of rules of one type.
 #[derive(Debug, Default)]
 pub struct Ruleset {
     rules: Box<[Rule]>,
-    /// Finds those of many whose conditions may hold.
+    /// Index that skips rules that cannot match. Only built for long rule lists.
     selector: Option<Box<Selector>>,
 }
 
@@ -167,9 +167,10 @@ struct Rule {
     condition: Option<Condition>,
     action: Box<dyn Action>,
     name: &'static str,
-    /// What conditions look at is the same after the action.
+    /// Whether the action leaves the samples used by the selector unchanged.
     is_harmless: bool,
-    /// Where it stands, if anybody asks: to keep it costs each request a count that all threads share.
+    /// Source location, kept only if the configuration uses it: copying it for each request updates
+    /// a reference count shared by all threads.
     place: Option<model::Place>,
 }
 
@@ -180,20 +181,20 @@ impl fmt::Debug for Rule {
 }
 
 impl Ruleset {
-    /// Compiles rules; errors are recorded and their rules left out.
+    /// Compiles rules. Invalid ones are reported in `context` and omitted.
     pub fn compile(rules: &[model::Rule], kind: Kind, context: &mut Context<'_>) -> Self {
         let rules: Box<[Rule]> = rules.iter().filter_map(|rule| compile(rule, kind, context)).collect();
         let selector = Selector::new(rules.iter().map(|rule| rule.condition.as_ref()));
         Self { rules, selector }
     }
 
-    /// True for no rule.
+    /// Returns whether the ruleset has no rules.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// How many rules there are.
+    /// Returns the number of rules.
     pub fn len(&self) -> usize {
         self.rules.len()
     }
@@ -203,13 +204,14 @@ impl Ruleset {
         self.selector.is_some()
     }
 
-    /// Runs the rules in order until one ends them.
+    /// Runs the rules in order until one returns a final verdict.
     #[inline]
     pub fn run(&self, exchange: &mut Exchange) -> Verdict {
         self.resume(&mut 0, exchange)
     }
 
-    /// Runs the rules from the number `next` on. After [`Verdict::Wait`] it is that of the rule to go on with.
+    /// Runs the rules starting at index `next`. After [`Verdict::Wait`], `next` is the index at
+    /// which to resume.
     #[inline]
     pub fn resume(&self, next: &mut usize, exchange: &mut Exchange) -> Verdict {
         exchange.lenient &= *next > 0;
@@ -234,8 +236,8 @@ impl Ruleset {
         Verdict::Continue
     }
 
-    /// As [`Self::run`] on bytes of which more may come; none: a rule needs more of them first (manual 4.2
-    /// "tcp-request content").
+    /// Like [`Self::run`], but on possibly incomplete data. Returns `None` if a rule needs more
+    /// data (HAProxy manual 4.2, `tcp-request content`).
     pub fn inspect(&self, exchange: &mut Exchange) -> Option<Verdict> {
         for rule in &self.rules {
             match rule.condition.as_ref().map_or(Outcome::Holds, |condition| condition.test(exchange)) {
@@ -244,7 +246,8 @@ impl Ruleset {
                 Outcome::Open => return None,
             }
             let verdict = rule.action.run(exchange);
-            // Other actions take what there is; a capture and a tracking key need the whole sample.
+            // Captures and tracking keys wait for the complete sample; other actions use the data
+            // available.
             if unsettled(exchange) && (rule.name == "capture" || rule.name.starts_with("track-sc")) {
                 return None;
             }
@@ -260,7 +263,7 @@ impl Ruleset {
     }
 }
 
-/// Whether a fetch has just asked for more bytes.
+/// Returns and clears the flag that a fetch sets when it needs more data.
 fn unsettled(exchange: &Exchange) -> bool {
     exchange.peeked.as_ref().is_some_and(|peeked| peeked.take_unsettled())
 }

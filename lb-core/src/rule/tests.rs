@@ -1,4 +1,4 @@
-//! Rules from configuration text to what becomes of a request.
+//! Tests that compile rules from configuration text and run them on a request.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use super::Verdict;
@@ -14,7 +14,7 @@ fn run(lines: &str) -> (Verdict, Exchange) {
     (verdict, exchange)
 }
 
-/// Status line, headers and body of an answer, and its termination flags.
+/// Runs the rules and formats the response's termination flags, status line and headers.
 fn answer(lines: &str) -> String {
     let (verdict, _) = run(lines);
     let (Verdict::Reply(reply) | Verdict::Tarpit(reply)) = verdict else { return format!("{verdict:?}") };
@@ -32,7 +32,7 @@ fn answer(lines: &str) -> String {
     text
 }
 
-/// Recorded from haproxy 2.6.12.
+/// The expected responses were recorded from HAProxy 2.6.12.
 #[test]
 fn answers_are_haproxys() {
     for (rule, expected) in [
@@ -144,7 +144,7 @@ fn headers_are_changed() {
     }
 }
 
-/// Recorded from haproxy 2.6.12.
+/// The expected values were recorded from HAProxy 2.6.12.
 #[test]
 fn variables_are_set_on_conditions() {
     for (old, condition, new, expected) in [
@@ -190,7 +190,7 @@ fn responses_are_changed() {
 fn users_are_known_by_their_passwords() {
     let users = " http-request auth unless { http_auth(u) }\n http-request set-header g yes if { http_auth_group(u) staff }\nuserlist u\n group staff users alice\n user alice insecure-password secret\n user bob password $5$rounds=1000$salt$V0MtQXsRpGXUZNgMs7bvxk8EuTkwmMFyVIpzdAzJIy1\n";
     let frontend = http_frontend(users);
-    // alice:secret, alice:wrong, none.
+    // Credentials: `alice:secret`, `alice:wrong` and none.
     for (line, lets_in) in [("YWxpY2U6c2VjcmV0", true), ("YWxpY2U6d3Jvbmc=", false), ("", false)] {
         let head = format!("GET / HTTP/1.1\r\nhost: a\r\nauthorization: Basic {line}\r\n\r\n");
         let mut exchange = exchange(frontend.clone(), head.as_bytes());
@@ -200,7 +200,8 @@ fn users_are_known_by_their_passwords() {
     }
 }
 
-/// Conditions that many rules have, with patterns of which some match the request, on what rules change meanwhile.
+/// Uses enough similar conditions to build a selector. Some match the request, and some rules
+/// modify the samples that later ones test.
 #[test]
 fn many_rules_do_what_each_does_in_turn() {
     const REQUEST: &[u8] = b"GET /api/v1/x?y HTTP/1.1\r\nhost: Shop.example.com\r\nx-a: one, two\r\n\r\n";

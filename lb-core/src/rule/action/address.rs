@@ -1,4 +1,4 @@
-//! `set-src`, `set-dst`, and their ports.
+//! The `set-src`, `set-src-port`, `set-dst` and `set-dst-port` actions.
 
 use super::{Build, Built, Row, act, action};
 use crate::exchange::Exchange;
@@ -14,7 +14,7 @@ pub(super) const ROWS: &[Row] = &[
     action("set-dst-port", EARLY, |build| port(build, End::Destination)),
 ];
 
-/// An end of the client's connection.
+/// One endpoint of the client connection.
 #[derive(Clone, Copy)]
 enum End {
     Source,
@@ -49,7 +49,8 @@ impl End {
         }
     }
 
-    /// Connection rules change the connection itself, session rules what its session sees, later ones this exchange.
+    /// Overrides the address at the rule's level: the connection, the session or, for later
+    /// rulesets, only this exchange.
     fn set(self, kind: Kind, exchange: &mut Exchange, address: SocketAddr) {
         let session = &mut exchange.session;
         let (own, seen, now) = match self {

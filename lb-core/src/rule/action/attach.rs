@@ -1,4 +1,5 @@
-//! `attach-srv`: a client's connection becomes one to the server that the client is (manual 4.3).
+//! The `attach-srv` action (reverse HTTP): turns an incoming connection into a connection to a
+//! server (HAProxy manual 4.3).
 
 use super::{Build, Built, Error, Row, act, action};
 use crate::connect::Attachment;

@@ -1,4 +1,4 @@
-//! `auth`.
+//! The `auth` action, which requests HTTP basic authentication.
 
 use super::{REQUEST, Row, act, action};
 use crate::rule::{Reply, Verdict, error_reply};
@@ -14,7 +14,8 @@ pub(super) const ROWS: &[Row] = &[action("auth", REQUEST, |build| {
     };
     let challenge = raw::bytes(&format!("Basic realm=\"{realm}\"")).into_owned();
     act((challenge, build.kind), |(challenge, kind), exchange| {
-        // With `option http-use-proxy-header` a request in proxy form is answered as a proxy answers (RFC 9110 11.7.1).
+        // With `option http-use-proxy-header`, a proxy-style request gets a proxy challenge (RFC
+        // 9110 11.7.1).
         let proxied = exchange.frontend.options.http_use_proxy_header
             && !matches!(exchange.request.target().first(), Some(b'/' | b'*'));
         let (status, name) = if proxied { (407, "proxy-authenticate") } else { (401, "www-authenticate") };

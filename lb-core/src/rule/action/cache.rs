@@ -1,4 +1,4 @@
-//! `cache-use` and `cache-store` (manual 6.2.2).
+//! The `cache-use` and `cache-store` actions (HAProxy manual 6.2.2).
 
 use super::{Build, Error, REQUEST, Row, act, action};
 use crate::cache::{Cache, Caching, may_store, may_use};
@@ -20,7 +20,7 @@ fn named(build: &Build<'_, '_>) -> Result<Arc<Cache>, Error> {
 
 /// Selects a cached object as the target. The remaining rules still run and may intercept the request.
 fn look_up(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
-    // The first hit counts, and a request that once bypassed a cache bypasses all of them.
+    // The first hit wins, and a request that has bypassed one cache bypasses all of them.
     if exchange.caching.as_ref().is_some_and(|earlier| earlier.hit.is_some() || earlier.is_private) {
         return Verdict::Continue;
     }
@@ -37,7 +37,7 @@ fn look_up(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
 }
 
 fn store(cache: &Arc<Cache>, exchange: &mut Exchange) -> Verdict {
-    // What comes from a cache is there.
+    // Responses from a service, including the cache itself, are not stored.
     if exchange.service.is_some() {
         return Verdict::Continue;
     }

@@ -1,4 +1,4 @@
-//! `capture`.
+//! The `capture` action, which stores a sample for logging.
 
 use super::{Build, Built, HTTP, Row, act, action};
 use crate::rule::{Kind, Verdict};
@@ -6,7 +6,8 @@ use crate::rule::{Kind, Verdict};
 pub(super) const ROWS: &[Row] =
     &[action("capture", HTTP, capture), action("capture", &[Kind::TcpContent], capture)];
 
-/// `capture EXPR len N` fills a slot of its own, `capture EXPR id N` a declared one.
+/// Compiles `capture EXPR len N`, which uses its own slot, or `capture EXPR id N`, which uses a
+/// declared one.
 fn capture(build: &mut Build<'_, '_>) -> Built {
     let expr = build.expr(0)?;
     let response = build.kind.is_response();
@@ -16,7 +17,8 @@ fn capture(build: &mut Build<'_, '_>) -> Built {
             let slot = usize::try_from(slot).map_err(|_| "no room for another slot")?;
             (slot, length.ok_or("length must be > 0")?)
         }
-        // The length is that of the slot, which a backend's rule cannot know: the widest that HAProxy has.
+        // Use the slot's length. A backend rule does not know its frontend yet, so its limit is
+        // applied at run time.
         (None, Some(id)) => {
             let slot = usize::try_from(id).map_err(|_| format!("cannot parse id '{id}'"))?;
             let slots =

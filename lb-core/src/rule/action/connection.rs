@@ -1,4 +1,4 @@
-//! `expect-proxy`, `expect-netscaler-cip`.
+//! The `expect-proxy` and `expect-netscaler-cip` actions.
 
 use super::{Row, act, action};
 use crate::rule::{Kind, Verdict};

@@ -1,4 +1,5 @@
-//! Stick counters: `track-sc`, and what rules do to general purpose counters and tags of tracked entries.
+//! Sticky counter actions: `track-sc`, and updates to the general purpose counters and tags of
+//! tracked entries.
 
 use super::{ALL, Build, Built, Error, Row, act, action};
 use crate::exchange::Exchange;
@@ -29,7 +30,7 @@ pub(super) const ROWS: &[Row] = &[
     action("sc-set-gpt0", ALL, |build| set(build, Data::Gpt0, false)),
 ];
 
-/// An element of what a counter tracks.
+/// A sticky counter number and an array index within its tracked entry.
 #[derive(Clone, Copy)]
 struct Cell {
     index: u32,
@@ -44,7 +45,7 @@ fn cell(build: &Build<'_, '_>, is_array: bool) -> Result<Cell, Error> {
         _ => Err(Error::from("invalid stick table track ID")),
     };
     match is_array {
-        // Beyond the end of any array there is nothing.
+        // Saturate: an oversized index is out of range for every array anyway.
         true => Ok(Cell { index: u32::try_from(number(0)?).unwrap_or(u32::MAX), counter: number(1)? }),
         false => Ok(Cell { index: 0, counter: number(0)? }),
     }
@@ -80,7 +81,7 @@ fn set(build: &mut Build<'_, '_>, data: Data, is_array: bool) -> Built {
     })
 }
 
-/// A number, or what gives one.
+/// A constant or an expression that yields a number.
 enum Value {
     Fixed(u64),
     Computed(Expr),
@@ -102,7 +103,7 @@ impl Value {
     }
 }
 
-/// `track-sc0 EXPR [table NAME]`.
+/// Compiles `track-sc0 EXPR [table NAME]`.
 fn track(build: &mut Build<'_, '_>) -> Built {
     let Some(ActionArg::Int(number)) = build.args.first() else {
         return Err("missing track-sc number".into());
@@ -130,7 +131,7 @@ fn track(build: &mut Build<'_, '_>) -> Built {
     })
 }
 
-/// Has a counter that tracks nothing yet track the key that the expression gives now.
+/// Starts tracking the key that the expression yields, unless the sticky counter is already in use.
 fn follow(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange: &mut Exchange) {
     let of_session = matches!(kind, Kind::TcpConnection | Kind::TcpSession);
     let known = if of_session {
@@ -151,7 +152,7 @@ fn follow(counter: usize, expr: &Expr, table: &Arc<Table>, kind: Kind, exchange:
         return;
     }
     let Some(key) = key else { return };
-    // A request that is tracked from now on has not been counted for that key.
+    // The current request has not been counted for the newly tracked key yet.
     let mut events = [(Event::Request, 1); 2];
     let events = match kind {
         Kind::HttpRequest => &events[..1],

@@ -1,4 +1,4 @@
-//! `deny`, `tarpit`.
+//! The `deny` and `tarpit` actions.
 
 use super::payload::Payload;
 use super::{Build, Built, REQUEST, REQUEST_RESPONSE, Row, act, action};

@@ -1,4 +1,4 @@
-//! `allow`, `accept`, `reject`, and what only changes how an exchange goes on.
+//! Flow control actions such as `allow`, `accept` and `reject`.
 
 use super::{HTTP, REQUEST, Row, act, action};
 use crate::rule::{Kind, Verdict};
@@ -43,7 +43,7 @@ pub(super) const ROWS: &[Row] = &[
             Verdict::Continue
         })
     }),
-    // This build terminates no TLS, so there is never a handshake to wait for.
+    // Rules only run after the TLS handshake has completed, so there is nothing to wait for.
     action("wait-for-handshake", REQUEST, |_| act((), |(), _| Verdict::Continue)),
     action("strict-mode", HTTP, |build| {
         act(build.text(0)? == "off", |off, exchange| {

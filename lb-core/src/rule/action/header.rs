@@ -1,4 +1,5 @@
-//! `set-header`, `add-header`, `del-header`, `replace-header`, `replace-value`, `set-status`.
+//! The `set-header`, `add-header`, `del-header`, `replace-header`, `replace-value` and `set-status`
+//! actions.
 
 use super::{Build, Built, Error, HTTP, RESPONSES, Row, act, action, headers, with_text};
 use crate::acl::{Matcher, Pattern};
@@ -60,7 +61,7 @@ fn key(build: &Build<'_, '_>) -> Result<HeaderKey, Error> {
     }
 }
 
-/// `del-header NAME [-m METHOD]`.
+/// Compiles `del-header NAME [-m METHOD]`.
 fn del_header(build: &mut Build<'_, '_>) -> Built {
     let name = build.text(0)?;
     let method = match build.keyed("-m") {
@@ -82,8 +83,8 @@ fn del_header(build: &mut Build<'_, '_>) -> Built {
     })
 }
 
-/// `replace-header NAME REGEX FORMAT` on whole lines, `replace-value` on each value of a list: where the expression
-/// matches, the format with its groups replaces all of the line or value.
+/// Compiles `replace-header NAME REGEX FORMAT` (per header line) or `replace-value` (per list
+/// element). On a match, the format with its capture groups replaces the entire line or element.
 fn replace(build: &mut Build<'_, '_>, values: bool) -> Built {
     let pattern = Pattern::new(build.text(1)?, false)?;
     let data = (key(build)?, pattern, build.format(2)?, build.kind, values);
@@ -106,20 +107,21 @@ fn replace(build: &mut Build<'_, '_>, values: bool) -> Built {
     })
 }
 
-/// What must agree with a header that was set, added or replaced.
+/// Keeps the request target consistent after the `Host` header was set, added or replaced.
 fn changed(kind: Kind, key: &HeaderKey, exchange: &mut Exchange) {
     if key.id() == HeaderId::Host && !kind.is_response() {
         exchange.request.follow_host();
     }
 }
 
-/// The elements of a list, each replaced where it matches, with the blanks around it; none when no one does.
+/// Replaces each matching element of a comma-separated list, along with its surrounding whitespace.
+/// Returns `None` if no element matches.
 fn replace_elements(pattern: &Pattern, line: &[u8], with: &[u8]) -> Option<Vec<u8>> {
     let mut out = Vec::with_capacity(line.len());
     let mut changed = false;
     let mut rest = 0;
     for element in crate::http::header::list_elements(line) {
-        // Elements are parts of the line, in order.
+        // Elements are subslices of the line, so the pointer difference is their offset.
         let start = element.as_ptr() as usize - line.as_ptr() as usize;
         let before = line.get(rest..start)?;
         rest = start + element.len();

@@ -1,4 +1,5 @@
-//! `set-timeout`, `set-retries`, `set-priority-class`, `set-priority-offset`: limits of one exchange.
+//! Per-exchange limits: `set-timeout`, `set-retries`, `set-priority-class` and
+//! `set-priority-offset`.
 
 use super::{Build, Built, Error, REQUEST, REQUEST_RESPONSE, Row, act, action};
 use crate::exchange::{Exchange, Limits};
@@ -16,13 +17,13 @@ pub(super) const ROWS: &[Row] = &[
     action("set-priority-offset", QUEUED, |build| priority(build, set_offset)),
 ];
 
-/// Before a server is chosen.
+/// Rulesets that run before a server is selected.
 const QUEUED: &[Kind] = &[Kind::TcpContent, Kind::HttpRequest];
-/// The farthest classes and offsets, as in HAProxy.
+/// Maximum magnitude of a priority class and offset, as in HAProxy.
 const MOST_CLASS: i64 = 0x7FF;
 const MOST_OFFSET: i64 = 0x7_FFFF;
 
-/// A number that is fixed, or an expression's.
+/// A constant or an expression that yields a number.
 pub(super) enum Number {
     Fixed(u64),
     Computed(Expr),
@@ -42,7 +43,7 @@ impl Number {
         }
     }
 
-    /// None: the expression has no value, or one below zero.
+    /// Evaluates the number. Returns `None` if the expression has no value or a negative one.
     pub(super) fn get(&self, exchange: &Exchange) -> Option<u64> {
         match self {
             Self::Fixed(number) => Some(*number),
@@ -51,7 +52,7 @@ impl Number {
     }
 }
 
-/// `set-timeout NAME TIME|EXPR`; an expression gives milliseconds.
+/// Compiles `set-timeout NAME TIME|EXPR`. An expression yields milliseconds.
 fn set_timeout(build: &mut Build<'_, '_>) -> Built {
     let Some(ActionArg::Keyed(name, Some(value))) = build.args.first() else {
         return Err("expects exactly 2 arguments".into());

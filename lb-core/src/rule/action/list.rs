@@ -1,4 +1,5 @@
-//! Rules that change lists of patterns: `set-map`, `del-map`, `add-acl`, `del-acl` (manual 4.3).
+//! Actions that modify pattern lists: `set-map`, `del-map`, `add-acl` and `del-acl` (HAProxy manual
+//! 4.3).
 
 use super::{Build, Built, Error, HTTP, REQUEST_RESPONSE, Row, act, action};
 use crate::acl::{Reference, References};
@@ -15,7 +16,8 @@ pub(super) const ROWS: &[Row] = &[
     action("del-acl", HTTP, |build| change(build, delete)),
 ];
 
-/// A list, found when the first rule changes it: expressions that are compiled later may be those that use it.
+/// A pattern list resolved on first use, because the expressions that load it may be compiled after
+/// the rule.
 struct List {
     name: String,
     all: Arc<References>,
@@ -44,7 +46,7 @@ fn change(build: &mut Build<'_, '_>, change: Change) -> Built {
         |(list, key, value, change): &(List, Format, Option<Format>, Change), exchange: &mut Exchange| {
             let key = key.text(exchange);
             let value = value.as_ref().map(|value| value.text(exchange));
-            // A list that no expression uses is of no use to anybody.
+            // If no expression uses the list, changing it would have no effect.
             if let Some(list) = list.get() {
                 change(list, &raw::text(&key), value.as_deref().map(raw::text).as_deref());
             }
@@ -53,7 +55,7 @@ fn change(build: &mut Build<'_, '_>, change: Change) -> Built {
     )
 }
 
-/// Gives a key that value, whether it is there or not. What the list's kind of patterns does not allow is left out.
+/// Inserts or updates a key. Ignores a key or value that is invalid for the list.
 fn set(list: &Reference, key: &str, value: Option<&str>) {
     if list.check(key, value).is_ok() {
         let _ = list.change(|versions| match versions.has(key) {

@@ -1,4 +1,4 @@
-//! `set-log-level`.
+//! The `set-log-level` action.
 
 use super::{Row, act, action};
 use crate::log::LEVELS;

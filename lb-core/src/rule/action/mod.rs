@@ -1,4 +1,4 @@
-//! Actions by family: one row and one behaviour each.
+//! Rule actions. Each submodule lists a family of actions in a table and implements them.
 
 mod address;
 mod attach;
@@ -38,15 +38,15 @@ use std::time::Instant;
 
 /// A compiled action.
 pub trait Action: Send + Sync {
-    /// Does it; anything but [`Verdict::Continue`] ends the ruleset.
+    /// Executes the action. Any verdict other than [`Verdict::Continue`] stops the ruleset.
     fn run(&self, exchange: &mut Exchange) -> Verdict;
 }
 
-/// Why an action could not be built.
+/// Error from compiling an action.
 pub(super) enum Error {
-    /// The reason has been recorded already.
+    /// The error has already been recorded.
     Reported,
-    /// The reason, to be recorded with the action's name and place.
+    /// A message to be recorded with the action's name and location.
     Text(String),
 }
 
@@ -64,11 +64,11 @@ impl From<&str> for Error {
 
 type Built = Result<Box<dyn Action>, Error>;
 
-/// An action that has a behaviour.
+/// Definition of an implemented action.
 pub struct Row {
-    /// The name without its ruleset.
+    /// Action name, without the ruleset keyword.
     pub name: &'static str,
-    /// Rulesets in which it has this behaviour.
+    /// Rulesets in which this definition applies.
     pub kinds: &'static [Kind],
     pub(super) build: fn(&mut Build<'_, '_>) -> Built,
 }
@@ -99,20 +99,22 @@ const FAMILIES: &[&[Row]] = &[
     wait::ROWS,
 ];
 
-/// Every action that has a behaviour.
+/// Iterates over all implemented actions.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
     FAMILIES.iter().copied().flatten()
 }
 
-/// Beginnings of the names of actions after which a message, its addresses and its session's are the same.
+/// Name prefixes of the actions that modify neither the message nor the addresses of the exchange
+/// or session.
 const HARMLESS: &[&str] = &["capture", "sc-", "set-log-level", "set-var", "track-sc", "unset-var"];
 
-/// Conditions on a message hold after the action if they held before.
+/// Returns whether the action leaves the results of conditions on the message unchanged.
 pub(super) fn is_harmless(name: &str) -> bool {
     HARMLESS.iter().any(|beginning| name.starts_with(beginning))
 }
 
-/// The row of an action in a ruleset. Names are looked up at load only.
+/// Finds an action by name and ruleset. The linear search only runs while loading the
+/// configuration.
 pub fn row(name: &str, kind: Kind) -> Option<&'static Row> {
     rows().find(|row| row.name == name && row.kinds.contains(&kind))
 }
@@ -127,7 +129,7 @@ const REQUEST_RESPONSE: &[Kind] = &[Kind::HttpRequest, Kind::HttpResponse];
 const HTTP: &[Kind] = &[Kind::HttpRequest, Kind::HttpResponse, Kind::HttpAfterResponse];
 const ALL: &[Kind] = &Kind::ALL;
 
-/// What an action is built from.
+/// Arguments and context for compiling an action.
 pub(super) struct Build<'b, 'c> {
     pub(super) args: &'b [ActionArg],
     pub(super) kind: Kind,
@@ -150,7 +152,7 @@ impl<'b> Build<'b, '_> {
         }
     }
 
-    /// A format whose text is taken as it is.
+    /// Compiles an argument as a format whose output is not encoded.
     fn plain_format(&mut self, index: usize) -> Result<Format, Error> {
         match self.args.get(index) {
             Some(ActionArg::Format(format)) => {
@@ -164,7 +166,7 @@ impl<'b> Build<'b, '_> {
         Format::compile(format, self.context, self.place).ok_or(Error::Reported)
     }
 
-    /// A format of a message's body, where any byte may stand.
+    /// Compiles the format of a message body, which may contain any byte.
     fn compile_body(&mut self, format: &model::LogFormat) -> Result<Format, Error> {
         Format::styled(format, self.context, self.place, Style::Plain).ok_or(Error::Reported)
     }
@@ -185,12 +187,12 @@ impl<'b> Build<'b, '_> {
         }
     }
 
-    /// A keyed argument's value.
+    /// Returns the value of a keyword argument.
     fn keyed(&self, key: &str) -> Option<&'b ActionArg> {
         self.args.iter().find_map(|arg| arg.keyed(key))
     }
 
-    /// A keyed argument's number.
+    /// Returns the value of a keyword argument as a number.
     fn number(&self, key: &str) -> Option<i64> {
         match self.keyed(key)? {
             ActionArg::Int(value) => Some(*value),
@@ -200,13 +202,13 @@ impl<'b> Build<'b, '_> {
         }
     }
 
-    /// A word without value is there.
+    /// Returns whether the keyword is present among the arguments.
     fn has(&self, key: &str) -> bool {
         self.args.iter().any(|arg| matches!(arg, ActionArg::Keyed(name, _) if *name == key))
     }
 }
 
-/// An action from prepared arguments.
+/// Creates an action from precompiled data and a function that runs it.
 fn act<T, F>(data: T, run: F) -> Built
 where
     T: Send + Sync + 'static,
@@ -230,7 +232,7 @@ thread_local! {
     static SCRATCH: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Renders a format into a buffer that each thread keeps, then uses it.
+/// Renders a format into a thread-local buffer and passes the text to a closure.
 #[inline]
 fn with_text<R>(
     format: &Format,
@@ -245,7 +247,7 @@ fn with_text<R>(
     result
 }
 
-/// The headers that rules of a kind change.
+/// Returns the request or response headers, depending on the ruleset type.
 #[inline]
 fn headers(kind: Kind, exchange: &mut Exchange) -> &mut Headers {
     if kind.is_response() { &mut exchange.response.headers } else { &mut exchange.request.headers }

@@ -1,4 +1,4 @@
-//! `normalize-uri` (manual 4.2; RFC 3986 6.2.2).
+//! The `normalize-uri` action (HAProxy manual 4.2; RFC 3986 6.2.2).
 
 use super::{Build, Built, REQUEST, Row, act, action};
 use crate::exchange::{Cause, Exchange, Phase};
@@ -7,14 +7,14 @@ use std::borrow::Cow;
 
 pub(super) const ROWS: &[Row] = &[action("normalize-uri", REQUEST, normalize)];
 
-/// The normal form of a path, a query, or both with a fragment; an error where it is broken and that is not allowed.
+/// Function that normalises part of a request target. The flag is the `strict` or `full` option.
 type Normalizer = for<'a> fn(&'a [u8], bool) -> Result<Cow<'a, [u8]>, Broken>;
 
-/// A percent sign without two hexadecimal digits, under `strict`.
+/// Error in `strict` mode: a percent sign is not followed by two hexadecimal digits.
 #[derive(Debug, PartialEq, Eq)]
 struct Broken;
 
-/// What of a target a normalizer works on.
+/// Part of the request target that a normaliser operates on.
 #[derive(Clone, Copy)]
 enum Part {
     Whole,
@@ -47,7 +47,7 @@ fn normalize(build: &mut Build<'_, '_>) -> Built {
     })
 }
 
-/// 400, `PR--`.
+/// Rejects the request with status 400 and termination state `PR--`.
 fn refuse(exchange: &mut Exchange) -> Verdict {
     Verdict::Reply(Reply {
         message: error_reply(exchange, 400),
@@ -57,7 +57,7 @@ fn refuse(exchange: &mut Exchange) -> Verdict {
     })
 }
 
-/// The new path and query; none where nothing changes.
+/// Returns the normalised path and query, or `None` if nothing changes.
 fn apply(whole: &[u8], part: Part, normalizer: Normalizer, option: bool) -> Result<Option<Vec<u8>>, Broken> {
     let mark = memchr::memchr(b'?', whole);
     let (path, query) = whole.split_at(mark.unwrap_or(whole.len()));
@@ -83,7 +83,7 @@ fn merge_slashes(path: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Segments `.` go; one at the end leaves its slash.
+/// Removes `.` segments. A trailing one keeps its slash.
 fn strip_dot(path: &[u8]) -> Vec<u8> {
     rebuild(path, |segments, segment, last| match segment {
         b"." => {
@@ -95,14 +95,15 @@ fn strip_dot(path: &[u8]) -> Vec<u8> {
     })
 }
 
-/// Segments `..` take the one before them along; where there is none they stay, or go with `full`.
+/// Removes each `..` segment with its parent. A `..` without a parent is kept, unless `full` is
+/// set.
 fn strip_dotdot(path: &[u8], full: bool) -> Vec<u8> {
     rebuild(path, |segments, segment, last| {
         if segment != b".." {
             return segments.push(segment);
         }
         match segments.last() {
-            // The segment before the first slash is none.
+            // The empty segment before the leading slash is not a parent.
             Some(&before) if segments.len() > 1 && before != b".." => {
                 segments.pop();
             }
@@ -115,7 +116,8 @@ fn strip_dotdot(path: &[u8], full: bool) -> Vec<u8> {
     })
 }
 
-/// Puts a path together from what `take` keeps of its segments; the last one is told.
+/// Rebuilds a path from the segments that `take` keeps. Its third argument is true for the last
+/// segment.
 fn rebuild<'a>(path: &'a [u8], take: impl Fn(&mut Vec<&'a [u8]>, &'a [u8], bool)) -> Vec<u8> {
     let mut kept = Vec::new();
     let mut segments = path.split(|byte| *byte == b'/').peekable();
@@ -125,7 +127,8 @@ fn rebuild<'a>(path: &'a [u8], take: impl Fn(&mut Vec<&'a [u8]>, &'a [u8], bool)
     kept.join(&b'/')
 }
 
-/// Each `%XX` becomes what `change` says; others stay or are refused.
+/// Rewrites each `%XX` escape with `change`. Invalid escapes are kept, or rejected if `strict` is
+/// set.
 fn percent(
     text: &[u8],
     strict: bool,
@@ -168,7 +171,7 @@ fn upper(digits: [u8; 2], _: u8) -> Option<Vec<u8>> {
     Some(vec![b'%', digits[0].to_ascii_uppercase(), digits[1].to_ascii_uppercase()])
 }
 
-/// By name, shorter ones first; equal names keep their order.
+/// Stably sorts query parameters by name, in byte order.
 fn sort(query: &[u8]) -> Vec<u8> {
     let mut parameters: Vec<&[u8]> = query.split(|byte| *byte == b'&').collect();
     parameters.sort_by_key(|parameter| parameter.split(|byte| *byte == b'=').next());

@@ -1,4 +1,4 @@
-//! `otel-group`: scopes of a `filter opentelemetry` that a rule runs.
+//! The `otel-group` action, which runs a group of scopes of a `filter opentelemetry`.
 
 use super::{Error, Row, act, action};
 use crate::rule::{Kind, Verdict};

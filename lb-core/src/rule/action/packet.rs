@@ -1,5 +1,8 @@
-//! `set-mark`, `set-tos` and their newer names: marks on packets to the client. Where the loop that holds the connection
-//! sees them, it applies them. `set-bc-mark`, `set-bc-tos`: the same for a connection to the server, once there is one.
+//! Packet marking: `set-mark`, `set-tos` and their `set-fc-*` forms for the client connection, and
+//! `set-bc-mark` and `set-bc-tos` for the server connection.
+//!
+//! The actions only record the values. The connection's event loop applies them once the socket
+//! exists.
 
 use super::limit::Number;
 use super::{Row, act, action};
@@ -16,7 +19,7 @@ const KINDS: &[Kind] = &[
     Kind::HttpResponse,
 ];
 
-/// Before there is a connection to a server.
+/// Rulesets that run before the server connection is opened.
 const REQUEST: &[Kind] = &[Kind::TcpContent, Kind::HttpRequest];
 
 pub(super) const ROWS: &[Row] = &[
@@ -26,7 +29,7 @@ pub(super) const ROWS: &[Row] = &[
     action("set-fc-tos", KINDS, |build| marks(build, client, set_tos)),
     action("set-bc-mark", REQUEST, |build| marks(build, server, set_mark)),
     action("set-bc-tos", REQUEST, |build| marks(build, server, set_tos)),
-    // Ignored, which `compile::supported` says.
+    // Accepted but ignored, as reported by `compile::supported`.
     action("set-nice", &[Kind::TcpContent, Kind::TcpResponse, Kind::HttpRequest, Kind::HttpResponse], |_| {
         act((), |(), _| Verdict::Continue)
     }),
@@ -53,7 +56,7 @@ fn server(exchange: &mut Exchange) -> &mut Marking {
     &mut exchange.server_marking
 }
 
-/// The lower bits count, as in HAProxy.
+/// Sets the mark, truncated to 32 bits as in HAProxy.
 fn set_mark(marking: &mut Marking, number: u64) {
     marking.mark = Some(number as u32);
 }

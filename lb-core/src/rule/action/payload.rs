@@ -1,4 +1,4 @@
-//! What `return`, `deny` and `tarpit` answer with.
+//! Responses of the `return`, `deny` and `tarpit` actions.
 
 use super::{Build, Error};
 use crate::exchange::Exchange;
@@ -9,14 +9,14 @@ use haproxy_cfg_parser::model::ActionArg;
 use haproxy_cfg_parser::raw;
 use std::sync::Arc;
 
-/// An answer, as far as it is known at load.
+/// A response, precomputed as far as possible at load time.
 #[derive(Debug)]
 pub(in crate::rule) enum Payload {
-    /// The error page of a status, as the proxies at hand have it.
+    /// The error page for this status, taken from the exchange's backend or frontend.
     Page(u16),
-    /// Always the same.
+    /// A constant response.
     Fixed(Arc<Message>),
-    /// Made for each exchange.
+    /// A response rendered for each exchange.
     Computed(Computed),
 }
 
@@ -36,8 +36,8 @@ enum Body {
 }
 
 impl Payload {
-    /// Of `deny` and `tarpit`: without arguments the error page of the usual status, with `deny_status` that of the
-    /// status, otherwise as [`Self::answer`].
+    /// Compiles the response of `deny` or `tarpit`: the error page of the default status or of a
+    /// lone `deny_status`. Other arguments are handled as in [`Self::answer`].
     pub(super) fn refusal(build: &mut Build<'_, '_>, usual: u16) -> Result<Self, Error> {
         match (build.args, build.number("deny_status")) {
             ([], _) => Ok(Self::Page(usual)),
@@ -46,7 +46,7 @@ impl Payload {
         }
     }
 
-    /// Of `return`: status 200 unless another is named.
+    /// Compiles the response of `return`, whose status defaults to 200.
     pub(in crate::rule) fn answer(build: &mut Build<'_, '_>) -> Result<Self, Error> {
         Self::build(build, 200)
     }
@@ -58,7 +58,7 @@ impl Payload {
         }
         let status = u16::try_from(status).map_err(|_| Error::from("the status is out of range"))?;
         if let Some(ActionArg::Str(name)) = build.keyed("errorfiles") {
-            // A status that the section lacks has the usual page.
+            // If the `http-errors` section lacks the status, use the proxy's error page.
             let own = section(name, build.context).remove(&status);
             return Ok(own.map_or(Self::Page(status), Self::Fixed));
         }
@@ -89,7 +89,7 @@ impl Payload {
         Ok(if fixed { Self::Fixed(Arc::new(computed.make(None))) } else { Self::Computed(computed) })
     }
 
-    /// The answer for an exchange.
+    /// Returns the response for an exchange.
     pub(in crate::rule) fn message(&self, exchange: &Exchange) -> Arc<Message> {
         match self {
             Self::Page(status) => error_reply(exchange, *status),
@@ -113,7 +113,8 @@ impl Computed {
         let text = |format: &Format| exchange.map(|exchange| format.text(exchange)).unwrap_or_default();
         let mut message = Message::new(self.status);
         for (name, value) in &self.headers {
-            // A header without a value is left out (haproxy 2.6.12 does so here, not in `set-header`).
+            // Omit headers with an empty value. HAProxy 2.6.12 does so here, but not in
+            // `set-header`.
             let value = text(value);
             if !value.is_empty() {
                 message = message.header(name, value);

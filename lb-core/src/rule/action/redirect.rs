@@ -1,4 +1,4 @@
-//! `redirect`.
+//! The `redirect` action.
 
 use super::{Build, Built, Error, REQUEST_RESPONSE, Row, act, action, with_text};
 use crate::exchange::Exchange;
@@ -42,7 +42,7 @@ fn redirect(build: &mut Build<'_, '_>) -> Built {
     let format = build.compile_format(format)?;
     let code = u16::try_from(build.number("code").unwrap_or(302))
         .map_err(|_| Error::from("unsupported HTTP code"))?;
-    // The last of them counts.
+    // If there are several cookie options, the last one wins.
     let cookie = match build.args.iter().rev().find_map(cookie) {
         Some((_, ActionArg::Format(format))) => Some(Cookie::Computed(build.compile_format(format)?)),
         Some((name, ActionArg::Str(text))) => {
@@ -57,7 +57,7 @@ fn redirect(build: &mut Build<'_, '_>) -> Built {
         code,
         drop_query: build.has("drop-query"),
         append_slash: build.has("append-slash"),
-        // Responses have no query.
+        // `keep-query` is ignored in response rules.
         keep_query: build.has("keep-query") && build.kind != Kind::HttpResponse,
         ignore_empty: build.has("ignore-empty"),
         cookie,
@@ -68,7 +68,7 @@ fn redirect(build: &mut Build<'_, '_>) -> Built {
     })
 }
 
-/// A word that makes a cookie, and what it says.
+/// Returns the keyword and value of a `set-cookie`, `set-cookie-fmt` or `clear-cookie` argument.
 fn cookie(arg: &ActionArg) -> Option<(&'static str, &ActionArg)> {
     match arg {
         ActionArg::Keyed(name @ ("set-cookie" | "set-cookie-fmt" | "clear-cookie"), Some(value)) => {
@@ -79,7 +79,7 @@ fn cookie(arg: &ActionArg) -> Option<(&'static str, &ActionArg)> {
 }
 
 impl Redirect {
-    /// None when the rule is passed over.
+    /// Builds the redirect response, or returns `None` if `ignore-empty` skips the rule.
     fn message(&self, exchange: &mut Exchange) -> Option<Message> {
         let location = with_text(&self.format, exchange, |text, exchange| self.location(text, exchange))?;
         let mut message = Message::new(self.code).header("content-length", "0").header("location", location);
@@ -118,7 +118,7 @@ impl Redirect {
                 out.extend_from_slice(b"://");
                 out.extend_from_slice(request.authority().unwrap_or_default());
             }
-            // The prefix `/` says: the same place.
+            // The prefix `/` adds nothing, so the redirect points to the same URL.
             Target::Prefix if text == b"/" => {}
             Target::Prefix => out.extend_from_slice(text),
         }

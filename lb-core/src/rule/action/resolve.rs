@@ -1,4 +1,4 @@
-//! `do-resolve`.
+//! The `do-resolve` action, which stores the result of a DNS lookup in a variable.
 
 use super::{Build, Error, Row, act, action};
 use crate::exchange::Lookup;

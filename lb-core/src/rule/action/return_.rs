@@ -1,4 +1,4 @@
-//! `return`.
+//! The `return` action, which responds without contacting a server.
 
 use super::payload::Payload;
 use super::{REQUEST_RESPONSE, Row, act, action};

@@ -1,4 +1,4 @@
-//! `use-service`.
+//! The `use-service` action, which passes the request to a built-in service.
 
 use super::{Error, REQUEST, Row, act, action};
 use crate::rule::Verdict;

@@ -1,5 +1,5 @@
-//! The request line: `set-method`, `set-uri`, `set-path`, `set-pathq`, `set-query`, `replace-path`, `replace-pathq`,
-//! `replace-uri`.
+//! Actions that rewrite the request line: `set-method`, `set-uri`, `set-path`, `set-pathq`,
+//! `set-query`, `replace-path`, `replace-pathq` and `replace-uri`.
 
 use super::{Build, Built, REQUEST, Row, act, action, with_text};
 use crate::acl::Pattern;
@@ -39,7 +39,8 @@ fn set(build: &mut Build<'_, '_>, apply: fn(&mut Request, &[u8])) -> Built {
     })
 }
 
-/// The part that the expression matches in becomes the format with its groups.
+/// Compiles a `replace-*` action: if the regex matches, the format with its capture groups replaces
+/// the whole part.
 fn replace(build: &mut Build<'_, '_>, part: fn(&Request) -> &[u8], apply: fn(&mut Request, &[u8])) -> Built {
     let pattern = Pattern::new(build.text(0)?, false)?;
     act((pattern, build.format(1)?, part, apply), |(pattern, format, part, apply), exchange| {
@@ -52,7 +53,7 @@ fn replace(build: &mut Build<'_, '_>, part: fn(&Request) -> &[u8], apply: fn(&mu
     })
 }
 
-/// The verdict after a new target was set: whether there was room for it.
+/// Checks that the rewritten target fits in the space reserved for rewrites.
 fn judge(exchange: &mut Exchange) -> Verdict {
     let length = exchange.request.target().len();
     if exchange.takes_room(Kind::HttpRequest, length) {

@@ -1,4 +1,4 @@
-//! `set-var`, `set-var-fmt`, `unset-var`.
+//! The `set-var`, `set-var-fmt` and `unset-var` actions.
 
 use super::{ALL, Build, Error, Row, act, action};
 use crate::exchange::Exchange;
@@ -11,7 +11,7 @@ pub(super) const ROWS: &[Row] = &[
         act(
             (build.var(0)?, build.expr(1)?, conditions(build, build.var(0)?)?),
             |(key, expr, conditions), exchange| {
-                // An expression without a value leaves the variable alone.
+                // If the expression yields no value, the variable is left unchanged.
                 if let Some(value) = expr.eval(exchange).map(Sample::into_owned) {
                     set(*key, value, conditions, exchange);
                 }

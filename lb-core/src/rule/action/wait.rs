@@ -1,4 +1,4 @@
-//! `pause`, `wait-for-body`: rules that go on later.
+//! The `pause` and `wait-for-body` actions, which suspend the ruleset.
 
 use super::{Build, Built, Error, REQUEST_RESPONSE, Row, act, action};
 use crate::rule::{Verdict, Wait};
@@ -9,7 +9,7 @@ use std::time::Duration;
 pub(super) const ROWS: &[Row] =
     &[action("pause", REQUEST_RESPONSE, pause), action("wait-for-body", REQUEST_RESPONSE, wait_for_body)];
 
-/// `pause TIME|EXPR`; an expression gives milliseconds.
+/// Compiles `pause TIME|EXPR`. An expression yields milliseconds.
 fn pause(build: &mut Build<'_, '_>) -> Built {
     match build.args.first() {
         Some(ActionArg::Time(millis)) => {
@@ -29,7 +29,7 @@ fn pause(build: &mut Build<'_, '_>) -> Built {
     }
 }
 
-/// `wait-for-body time TIME [at-least BYTES]`.
+/// Compiles `wait-for-body time TIME [at-least BYTES]`.
 fn wait_for_body(build: &mut Build<'_, '_>) -> Built {
     let time = build.number("time").and_then(|millis| u64::try_from(millis).ok());
     let time = Duration::from_millis(time.ok_or("missing argument for 'time'")?);
