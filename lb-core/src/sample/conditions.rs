@@ -1,20 +1,20 @@
-//! When a variable is set (manual 4.3 "set-var"), for the rule and the converter of that name.
+//! Conditions such as `ifnotset` of the `set-var` action and converter (HAProxy manual 4.3).
 
 use super::{Sample, VarKey};
 
-/// A condition, by the variable's present value and the new one.
+/// Predicate on the variable's current value and the new value.
 type Condition = fn(Option<&Sample<'_>>, &Sample<'_>) -> bool;
 
-/// Conditions that must all hold.
+/// Conditions that must all be true for a variable to be set.
 pub(crate) struct Conditions(Vec<Condition>);
 
 impl Conditions {
-    /// By their names; the error says what is wrong with one.
+    /// Parses condition names. Fails on an unknown name.
     pub(crate) fn new<'a>(names: impl Iterator<Item = &'a str>, key: VarKey) -> Result<Self, String> {
         let mut conditions: Vec<Condition> = Vec::new();
         for name in names {
             conditions.push(match name {
-                // Variables of the process are there from the start, as in HAProxy.
+                // Process variables exist from startup, as in HAProxy.
                 "ifexists" if key.is_process() => |_, _| true,
                 "ifnotexists" if key.is_process() => |_, _| false,
                 "ifexists" => |old, _| old.is_some(),
@@ -31,7 +31,8 @@ impl Conditions {
         Ok(Self(conditions))
     }
 
-    /// All conditions hold. `old` is asked only where there is one.
+    /// Returns whether all conditions are true. Only calls `old` if there is at least one
+    /// condition.
     pub(crate) fn hold<'a>(&self, old: impl FnOnce() -> Option<Sample<'a>>, new: &Sample<'_>) -> bool {
         if self.0.is_empty() {
             return true;
@@ -48,7 +49,7 @@ fn is_empty(sample: &Sample<'_>) -> bool {
 fn compare(old: Option<&Sample<'_>>, new: &Sample<'_>, holds: fn(i64, i64) -> bool) -> bool {
     match (old, new) {
         (Some(Sample::Int(old)), Sample::Int(new)) => holds(*old, *new),
-        // What cannot be compared is set.
+        // If either value is not an integer, the condition passes.
         _ => true,
     }
 }

@@ -1,4 +1,4 @@
-//! A compiled expression: a fetch and its converters.
+//! Compiled sample expressions: a fetch followed by converters.
 
 use super::converter::{self, Converter};
 use super::fetch::{self, Fetch};
@@ -28,15 +28,16 @@ impl fmt::Debug for Expr {
 }
 
 impl Expr {
-    /// Compiles an expression for a place; on errors, records them and gives none.
+    /// Compiles an expression for evaluation at `place`. On failure, records the errors in
+    /// `context` and returns `None`.
     ///
-    /// A fetch that has nothing to read at `place` is an error, as in HAProxy's rules.
+    /// A fetch whose data is unavailable at `place` is an error, as in HAProxy's rules.
     pub fn compile(expr: &model::Expr, context: &mut Context<'_>, place: Place) -> Option<Self> {
         Self::build(expr, context, place, true)
     }
 
-    /// As [`Self::compile`], but a fetch that has nothing to read at `place` only warns and yields nothing,
-    /// as in HAProxy's ACLs and log formats.
+    /// Like [`Self::compile`], but a fetch whose data is unavailable at `place` only causes a
+    /// warning and yields no value, as in HAProxy's ACLs and log formats.
     pub fn compile_lenient(expr: &model::Expr, context: &mut Context<'_>, place: Place) -> Option<Self> {
         Self::build(expr, context, place, false)
     }
@@ -110,24 +111,26 @@ impl Expr {
         Some(Self { fetch, converters: converters.into(), output, text: expr.text.as_str().into() })
     }
 
-    /// The type of its values, as far as it is known at load.
+    /// Returns the output type, as far as it is known at load time.
     pub fn output(&self) -> Type {
         self.output
     }
 
-    /// The text as written.
+    /// Returns the expression as written in the configuration.
     pub fn text(&self) -> &str {
         &self.text
     }
 
-    /// The value now. Of a header or cookie that occurs more than once: the one that its fetch documents.
+    /// Evaluates the expression. For a repeated header or cookie, the fetch decides which
+    /// occurrence is used.
     #[inline]
     pub fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>> {
         let sample = self.fetch.eval(exchange)?;
         self.convert(sample, exchange)
     }
 
-    /// Offers every occurrence in turn until `test` holds for one; `None` when there was none to offer.
+    /// Calls `test` on each occurrence until it returns true. Returns `None` if there is no
+    /// occurrence.
     #[inline]
     pub fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
         if self.converters.is_empty() {
@@ -142,7 +145,8 @@ impl Expr {
         found.filter(|_| offered)
     }
 
-    /// The groups of the user that the fetch reads (`http_auth_group`); none for any other fetch.
+    /// Returns the authenticated user's groups for `http_auth_group`, and an empty slice for other
+    /// fetches.
     pub fn groups<'a>(&'a self, exchange: &Exchange) -> &'a [String] {
         self.fetch.groups(exchange)
     }
@@ -156,7 +160,7 @@ impl Expr {
     }
 }
 
-/// True for what reads an HTTP request in a section where there need not be one.
+/// Returns whether the fetch needs a parsed HTTP request in a `mode tcp` section.
 fn reads_http(needs: Needs, place: Place, context: &Context<'_>) -> bool {
     let request = matches!(needs, Needs::Request | Needs::RequestLine | Needs::RequestBody | Needs::Message);
     let tcp = context.proxy.is_some_and(|proxy| proxy.mode == model::Mode::Tcp);

@@ -1,8 +1,9 @@
-//! Samples: typed values fetched from an exchange and converted (manual 7.1.1, 7.3).
+//! Samples: typed values that are fetched from an exchange and converted (HAProxy manual 7.1.1,
+//! 7.3).
 //!
-//! An expression is compiled once, at load: its fetch and converters become objects with their arguments checked,
-//! and evaluating one looks up no name. What a keyword is called and which arguments it takes stands in the
-//! parser's tables; [`fetch::ROWS`] and [`converter::ROWS`] say what it does.
+//! An expression is compiled once, at load time, into objects with validated arguments, so
+//! evaluation involves no name lookups. The parser's tables define each keyword's name and
+//! arguments; [`fetch::rows`] and [`converter::rows`] list the implementations.
 
 mod conditions;
 pub mod converter;
@@ -27,7 +28,7 @@ pub use vars::{VarKey, Vars};
 
 use haproxy_cfg_parser::model::Class;
 
-/// True when the fetch or converter of that name has a behaviour here.
+/// Returns whether the named fetch or converter is implemented.
 pub fn supports(class: Class, name: &str) -> bool {
     match class {
         Class::Fetch => fetch::row(name).is_some(),

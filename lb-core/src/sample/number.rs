@@ -1,8 +1,9 @@
-//! Numbers and addresses inside sample bytes, read as HAProxy's casts read them.
+//! Parsing of integers and addresses in samples, following HAProxy's casts.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// An optional sign and the digits after it, saturating; whatever follows is ignored, no digit at all is 0.
+/// Parses an optional sign and digits, saturating on overflow. Ignores trailing text and returns 0
+/// if there are no digits.
 pub fn parse_int(text: &[u8]) -> i64 {
     let (negative, digits) = match text.split_first() {
         Some((b'-', rest)) => (true, rest),
@@ -18,7 +19,7 @@ pub fn parse_int(text: &[u8]) -> i64 {
     value
 }
 
-/// The IPv4 address that a text begins with, its numbers with any zeros before them, and what follows.
+/// Parses a leading IPv4 address, allowing leading zeros, and returns it with the remaining text.
 pub(super) fn ipv4_at_start(text: &[u8]) -> Option<(Ipv4Addr, &[u8])> {
     let mut octets = [0u8; 4];
     let mut rest = text;
@@ -35,7 +36,7 @@ pub(super) fn ipv4_at_start(text: &[u8]) -> Option<(Ipv4Addr, &[u8])> {
     Some((octets.into(), rest))
 }
 
-/// The address that a string becomes: an IPv4 one may have anything behind it but a dot.
+/// Casts a string to an address. An IPv4 address may be followed by anything except a dot.
 pub(super) fn cast_address(text: &[u8]) -> Option<IpAddr> {
     match ipv4_at_start(text) {
         Some((ip, rest)) => (!rest.starts_with(b".")).then_some(ip.into()),
@@ -43,7 +44,7 @@ pub(super) fn cast_address(text: &[u8]) -> Option<IpAddr> {
     }
 }
 
-/// An IPv4 or IPv6 address; an IPv4 one may carry a port, which is ignored.
+/// Parses an IPv4 or IPv6 address. A port after an IPv4 address is ignored.
 pub fn parse_address(text: &[u8]) -> Option<IpAddr> {
     let text = std::str::from_utf8(text).ok()?;
     if let Ok(address) = text.parse::<Ipv4Addr>() {

@@ -1,35 +1,36 @@
-//! Where an expression stands, and what can be known there.
+//! Places where expressions are evaluated, and the data available at each.
 
 /// Where an expression, condition or format is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Place {
-    /// `tcp-request connection`.
+    /// In `tcp-request connection` rules.
     TcpConnection,
-    /// `tcp-request session`.
+    /// In `tcp-request session` rules.
     TcpSession,
-    /// `tcp-request content`.
+    /// In `tcp-request content` rules.
     TcpRequest,
-    /// `http-request` of a frontend, `use_backend`, `redirect`, `monitor fail`, `unique-id-format`.
+    /// In a frontend's `http-request` rules, `use_backend`, `redirect`, `monitor fail` and
+    /// `unique-id-format`.
     HttpRequestFrontend,
-    /// `http-request` of a backend or listen section, `use-server`.
+    /// In the `http-request` and `use-server` rules of a `backend` or `listen` section.
     HttpRequestBackend,
-    /// `tcp-response content`.
+    /// In `tcp-response content` rules.
     TcpResponse,
-    /// `http-response`, `http-after-response`.
+    /// In `http-response` and `http-after-response` rules.
     HttpResponse,
-    /// Log formats.
+    /// In log formats.
     Log,
-    /// Process-wide rules at load.
+    /// In process-wide directives evaluated at load time.
     Configuration,
 }
 
 impl Place {
-    /// True while the response is the message at hand: `hdr` then reads its headers.
+    /// Returns whether the response is the current message, so that `hdr` reads response headers.
     pub fn is_response(self) -> bool {
         matches!(self, Self::TcpResponse | Self::HttpResponse)
     }
 
-    /// How error messages name the ruleset.
+    /// Returns the name of this place for error messages.
     pub fn describe(self) -> &'static str {
         match self {
             Self::TcpConnection => "frontend tcp-request connection rule",
@@ -45,45 +46,46 @@ impl Place {
     }
 }
 
-/// What a fetch reads, which decides where it can stand.
+/// The data that a fetch needs, which determines where it can be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Needs {
-    /// Nothing of the exchange, or only the process.
+    /// No data, or only process-wide data.
     Nothing,
-    /// The client's connection and the frontend.
+    /// The client connection and the frontend.
     Client,
-    /// The request's head.
+    /// The request head.
     Request,
-    /// The request's body.
+    /// The request body.
     RequestBody,
-    /// The request's first line, which later rules and logs find, too (`method`).
+    /// The request line, which remains available to later rules and logs (`method`).
     RequestLine,
-    /// The request's head as it was (`capture.req.*`): kept until the end.
+    /// The original request head, kept until the exchange ends (`capture.req.*`).
     RequestHistory,
-    /// The backend.
+    /// The selected backend.
     Backend,
-    /// The server.
+    /// The selected server.
     Server,
-    /// The response's head.
+    /// The response head.
     Response,
-    /// The response's head as it was (`capture.res.*`, `status` in logs).
+    /// The original response head (`capture.res.*`, and `status` in logs).
     ResponseHistory,
-    /// The response's status line as it was, which request rules may ask for and do not find.
+    /// The original response status line. Allowed in request rules too, where the fetch yields no
+    /// value.
     Kept,
-    /// The request's head in request rules, the response's in response rules (`hdr`).
+    /// The request head in request rules, or the response head in response rules (`hdr`).
     Message,
-    /// Bytes of the request.
+    /// The raw request payload.
     RequestBytes,
-    /// Bytes of the response.
+    /// The raw response payload.
     ResponseBytes,
-    /// Bytes of the request in request rules, of the response in response rules.
+    /// The raw request payload in request rules, or the raw response payload in response rules.
     Bytes,
-    /// Known when the exchange is over.
+    /// Data that is only available once the exchange has ended.
     End,
 }
 
 impl Needs {
-    /// True when it is there at `place`.
+    /// Returns whether the data is available at `place`.
     pub fn met_at(self, place: Place) -> bool {
         use Place::*;
         match self {
@@ -107,7 +109,7 @@ impl Needs {
         }
     }
 
-    /// How HAProxy's messages name it.
+    /// Returns the name that HAProxy's error messages use for this data.
     pub fn describe(self) -> &'static str {
         match self {
             Self::Nothing => "internal data",

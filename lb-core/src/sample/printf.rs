@@ -1,6 +1,7 @@
-//! Numbers as C's printf writes them.
+//! Number formatting compatible with C's `printf`.
 
-/// `%g`: six significant digits, without zeros at the end; an exponent below -4 and from 6 on.
+/// Formats like `%g`: six significant digits without trailing zeros, in scientific notation if the
+/// exponent is below -4 or at least 6.
 pub(super) fn general(number: f64) -> Vec<u8> {
     let scientific = format!("{number:.5e}");
     let Some((digits, exponent)) = scientific.split_once('e') else { return scientific.into_bytes() };

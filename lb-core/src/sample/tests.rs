@@ -1,4 +1,4 @@
-//! Expressions against what haproxy gave for them.
+//! Tests that compare expression values with results recorded from HAProxy.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use super::{Sample, VarKey};
@@ -16,7 +16,7 @@ const REQUEST: &[u8] = b"GET /a/b.html?u=1&v=two%20x&u=2&w&=z&e= HTTP/1.1\r\n\
     User-Agent: curl/8\r\nAuthorization: Basic YWxpY2U6c2VjcmV0\r\nX-Json: a\"b\\c/d\te<\xe9>\r\nX-B64: aGVsbG8=\r\n\
     X-Csv: one,two;three||four\r\nX-Date: 1700000000\r\nContent-Length: 0\r\n\r\n";
 
-/// The text of `%[expr]` in a body.
+/// Returns the text that `%[expr]` renders in a response body.
 fn evaluate(expr: &str) -> Vec<u8> {
     let escaped = expr.replace('\\', "\\\\").replace('"', "\\\"").replace('$', "\\$");
     let frontend = http_frontend(&format!(
@@ -95,7 +95,7 @@ fn what_is_not_there_is_refused() {
     }
 }
 
-/// Requests that differ in little, with what haproxy 3 reads in each.
+/// Compares fetch results on slightly varying requests with those recorded from HAProxy 3.
 #[test]
 fn requests_are_read_as_haproxy_reads_them() {
     let mut wrong = Vec::new();
@@ -118,7 +118,8 @@ fn requests_are_read_as_haproxy_reads_them() {
     assert!(wrong.is_empty(), "{} differ:\n{}", wrong.len(), wrong.join("\n"));
 }
 
-/// A client's first bytes in `mode tcp`, with what haproxy 3.2 reads in them: none for what has no value.
+/// Compares fetches on a client's first bytes in `mode tcp` with HAProxy 3.2. `None` means no
+/// value.
 #[test]
 fn first_bytes_are_read_as_haproxy_reads_them() {
     let rdp = b"\x03\0\0\x2a\x25\xe0\0\0\0\0\0Cookie: mstshash=user\r\n\x01\0";

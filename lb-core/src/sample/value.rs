@@ -1,14 +1,14 @@
-//! A sample and its casts (manual 7.1.1).
+//! Sample values and casts between their types (HAProxy manual 7.1.1).
 
 use super::number::{cast_address, parse_int};
 use crate::http::Method;
 use std::borrow::Cow;
 use std::net::{IpAddr, Ipv4Addr};
 
-/// Types of samples.
+/// Type of a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Type {
-    /// Known at run time only.
+    /// A type that is only known at run time.
     Any,
     /// A boolean.
     Bool,
@@ -18,47 +18,47 @@ pub enum Type {
     Ip,
     /// A string.
     Str,
-    /// Bytes.
+    /// Binary data.
     Bin,
     /// An HTTP method.
     Method,
 }
 
-/// A value: borrowed from the exchange where it can be.
+/// A sample value, borrowed from the exchange where possible.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sample<'a> {
     /// A boolean.
     Bool(bool),
     /// A signed 64-bit integer.
     Int(i64),
-    /// An address.
+    /// An IPv4 or IPv6 address.
     Ip(IpAddr),
     /// A string.
     Str(Cow<'a, [u8]>),
-    /// Bytes.
+    /// Binary data.
     Bin(Cow<'a, [u8]>),
-    /// A method with its text.
+    /// An HTTP method and its name.
     Method(Method, Cow<'a, [u8]>),
 }
 
 impl<'a> Sample<'a> {
-    /// A string that is borrowed.
+    /// Creates a borrowed string sample.
     #[inline]
     pub fn str(bytes: &'a [u8]) -> Self {
         Self::Str(Cow::Borrowed(bytes))
     }
 
-    /// A string of its own.
+    /// Creates an owned string sample.
     pub fn owned(bytes: Vec<u8>) -> Self {
         Self::Str(Cow::Owned(bytes))
     }
 
-    /// An integer of any width; what does not fit saturates.
+    /// Creates an integer sample from any integer type. Out-of-range values become `i64::MAX`.
     pub fn int(value: impl TryInto<i64>) -> Self {
         Self::Int(value.try_into().unwrap_or(i64::MAX))
     }
 
-    /// The type.
+    /// Returns the sample's type.
     pub fn kind(&self) -> Type {
         match self {
             Self::Bool(_) => Type::Bool,
@@ -70,7 +70,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// As a boolean: a number other than zero. An address is none.
+    /// Casts to a boolean, which is true for a non-zero number. Returns `None` for an address.
     pub fn to_bool(&self) -> Option<bool> {
         match self {
             Self::Bool(value) => Some(*value),
@@ -79,7 +79,8 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// As an integer; an IPv6 address and bytes have none.
+    /// Casts to an integer. Returns `None` for an IPv6 address, binary data, a method or an empty
+    /// string.
     pub fn to_int(&self) -> Option<i64> {
         match self {
             Self::Bool(value) => Some(i64::from(*value)),
@@ -90,7 +91,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// As an address.
+    /// Casts an integer or string to an IP address.
     pub fn to_ip(&self) -> Option<IpAddr> {
         match self {
             Self::Ip(address) => Some(*address),
@@ -101,7 +102,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// As text or bytes. What prints as itself is not copied.
+    /// Converts to text or raw bytes. Strings, binary data and methods are not copied.
     pub fn into_bytes(self) -> Cow<'a, [u8]> {
         match self {
             Self::Str(bytes) | Self::Bin(bytes) | Self::Method(_, bytes) => bytes,
@@ -111,7 +112,8 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// As bytes: integers and booleans become eight bytes and addresses four or sixteen, in network order.
+    /// Casts to binary, in network byte order: 8 bytes for integers and booleans, 4 or 16 for
+    /// addresses.
     pub fn into_bin(self) -> Option<Cow<'a, [u8]>> {
         Some(match self {
             Self::Str(bytes) | Self::Bin(bytes) | Self::Method(_, bytes) => bytes,
@@ -122,7 +124,7 @@ impl<'a> Sample<'a> {
         })
     }
 
-    /// Writes its text: what `%[...]` prints before escaping.
+    /// Appends the sample's text, as `%[...]` prints it before escaping.
     pub fn write_text(&self, out: &mut Vec<u8>) {
         match self {
             Self::Str(bytes) | Self::Bin(bytes) | Self::Method(_, bytes) => out.extend_from_slice(bytes),
@@ -136,7 +138,8 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// Casts to another type; none when there is no such cast, or the text does not fit it.
+    /// Casts to another type. Returns `None` if there is no such cast or the value is invalid for
+    /// it.
     pub fn cast(self, to: Type) -> Option<Self> {
         if to == Type::Any || to == self.kind() {
             return Some(self);
@@ -155,12 +158,12 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// A method of a token.
+    /// Creates a method sample from a method name.
     pub fn method(token: Cow<'a, [u8]>) -> Self {
         Self::Method(Method::of(&token), token)
     }
 
-    /// The value without borrows.
+    /// Converts to a sample that owns its data.
     pub fn into_owned(self) -> Sample<'static> {
         match self {
             Self::Bool(value) => Sample::Bool(value),
@@ -172,7 +175,7 @@ impl<'a> Sample<'a> {
         }
     }
 
-    /// The value, borrowed from this one.
+    /// Returns a sample that borrows this one's data.
     pub fn borrow(&'a self) -> Self {
         match self {
             Self::Bool(value) => Self::Bool(*value),
@@ -186,7 +189,7 @@ impl<'a> Sample<'a> {
 }
 
 impl Type {
-    /// True when a value of this type may become one of `to` (manual 7.1.1: "casts").
+    /// Returns whether this type can be cast to `to` (HAProxy manual 7.1.1).
     pub fn casts_to(self, to: Self) -> bool {
         use Type::*;
         self == to
@@ -204,7 +207,7 @@ impl Type {
     }
 }
 
-/// Bytes as a string end before the first NUL.
+/// Truncates binary data at the first NUL, for the cast to a string.
 fn until_nul(bytes: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
     let Some(end) = memchr::memchr(0, &bytes) else { return bytes };
     match bytes {
@@ -216,7 +219,7 @@ fn until_nul(bytes: Cow<'_, [u8]>) -> Cow<'_, [u8]> {
     }
 }
 
-/// Upper-case hexadecimal digits.
+/// Encodes bytes as uppercase hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     bytes.iter().flat_map(|byte| [DIGITS[usize::from(byte >> 4)], DIGITS[usize::from(byte & 15)]]).collect()

@@ -1,4 +1,4 @@
-//! Variables (manual 2.8): values under compiled keys.
+//! Variables (HAProxy manual 2.8), stored under interned keys.
 
 use super::{Place, Sample};
 use haproxy_cfg_parser::model::{Scope, VarName};
@@ -6,18 +6,19 @@ use std::collections::HashMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, MutexGuard, PoisonError, RwLock};
 
-/// A variable's scope and name, made an integer at load.
+/// A variable's scope and name, interned as an integer at load time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct VarKey(u32);
 
 static NAMES: LazyLock<Mutex<HashMap<String, u32>>> = LazyLock::new(Mutex::default);
 
-/// Names that commands may bring end here; a file may have more.
+/// Number of interned names at which the runtime API stops adding new ones. The configuration may
+/// exceed it.
 const MAX_NAMES: usize = 100_000;
 
 impl VarKey {
-    /// The key of a variable. Names keep their number for the life of the process, so that variables of a session
-    /// outlive a reload.
+    /// Interns a variable name. Names keep their number for the life of the process, so session
+    /// variables survive a reload.
     pub fn new(name: &VarName) -> Self {
         let mut names = lock(&NAMES);
         let next = u32::try_from(names.len()).unwrap_or(u32::MAX);
@@ -25,29 +26,30 @@ impl VarKey {
         Self(number << 3 | scope_bits(name.scope))
     }
 
-    /// The key of `scope.name` as written in the arguments of converters; none for an unknown scope or an empty name.
+    /// Parses and interns `scope.name`, as written in converter arguments. Returns `None` for an
+    /// unknown scope or an empty name.
     pub fn parse(text: &str) -> Option<Self> {
         VarName::parse(text).ok().map(|name| Self::new(&name))
     }
 
-    /// [`Self::parse`] where no variable of a name that was never set is wanted.
+    /// Like [`Self::parse`], but returns `None` instead of interning a new name.
     pub fn known(text: &str) -> Option<Self> {
         let VarName { scope, name } = VarName::parse(text).ok()?;
         let number = *lock(&NAMES).get(&name)?;
         Some(Self(number << 3 | scope_bits(scope)))
     }
 
-    /// True when there is no room for names that commands bring.
+    /// Returns whether the runtime API may no longer add variable names.
     pub(crate) fn is_full() -> bool {
         lock(&NAMES).len() >= MAX_NAMES
     }
 
-    /// The value of a variable of scope `proc`; none for others.
+    /// Returns the value of a `proc` variable, or `None` for other scopes.
     pub(crate) fn process_value(self) -> Option<Sample<'static>> {
         if self.is_process() { process_get(self) } else { None }
     }
 
-    /// Gives a variable of scope `proc` its value; does nothing for others.
+    /// Sets a `proc` variable. Does nothing for other scopes.
     pub(crate) fn set_process(self, value: Sample<'static>) {
         if self.is_process() {
             process_set(self, Some(value));
@@ -58,7 +60,8 @@ impl VarKey {
         self.0 & 7 == scope_bits(scope)
     }
 
-    /// There are variables of its scope at that place: none of a response before there is one, none of checks.
+    /// Returns whether the variable's scope exists at `place`: `res` needs a response, and `check`
+    /// is never available.
     pub(crate) fn is_reachable(self, place: Place) -> bool {
         match self {
             key if key.is(Scope::Check) => false,
@@ -67,12 +70,12 @@ impl VarKey {
         }
     }
 
-    /// The variable lives as long as the process.
+    /// Returns whether the variable has scope `proc` and lives as long as the process.
     pub fn is_process(self) -> bool {
         self.is(Scope::Proc)
     }
 
-    /// The variable lives as long as the client's connection.
+    /// Returns whether the variable has scope `sess` and lives as long as the client connection.
     pub fn is_session(self) -> bool {
         self.is(Scope::Sess)
     }
@@ -98,17 +101,18 @@ type Value = Option<Sample<'static>>;
 
 type Values = Vec<(VarKey, Value)>;
 
-/// Variables of an exchange or of a session.
+/// Variables of an exchange or a session.
 ///
-/// Converters (`set-var`) set variables while an exchange is only borrowed; such values wait in a side list, are
-/// seen by every later read, and join the others at the next write.
+/// The `set-var` converter only has a shared borrow of the exchange. Its writes go to a pending
+/// list, which all reads consult and the next mutable write merges.
 #[derive(Debug, Default)]
 pub struct Vars {
-    // Empty ones take little room: each connection has them.
+    // Keep this struct small when empty, because every connection has one.
     values: Values,
     waiting: Mutex<Option<Box<Values>>>,
     any_waiting: AtomicBool,
-    /// Holds all values once [`Self::share`] was called; the other fields stay empty then.
+    /// Storage for all values after [`Self::share`] has been called; the other fields then stay
+    /// empty.
     shared: Option<Arc<Mutex<Values>>>,
 }
 
@@ -138,7 +142,7 @@ impl Vars {
             && self.shared.as_ref().is_none_or(|shared| lock(shared).is_empty())
     }
 
-    /// The value of a variable.
+    /// Returns the value of a variable.
     pub fn get(&self, key: VarKey) -> Option<Sample<'_>> {
         if self.any_waiting.load(Ordering::Relaxed)
             && let Some((_, value)) =
@@ -152,7 +156,8 @@ impl Vars {
         }
     }
 
-    /// Sets a variable, or removes it with `None`. Nothing has a parent whose variables could be set.
+    /// Sets a variable, or removes it with `None`. Writes to parent scopes are ignored, because no
+    /// stream has a parent.
     pub fn set(&mut self, key: VarKey, value: Option<Sample<'static>>) {
         self.merge_waiting();
         match &self.shared {
@@ -181,13 +186,13 @@ impl Vars {
         }
         let mut waiting = lock(&self.waiting);
         let waiting = waiting.get_or_insert_default();
-        // One entry per name: a session's list lives as long as its connection.
+        // Keep one entry per name, because a session's list lives as long as its connection.
         waiting.retain(|(name, _)| *name != key);
         waiting.push((key, value));
         self.any_waiting.store(true, Ordering::Relaxed);
     }
 
-    /// Forgets everything.
+    /// Removes all variables.
     pub fn clear(&mut self) {
         self.values.clear();
         if self.shared.is_some() {
@@ -197,7 +202,7 @@ impl Vars {
         *self.waiting.get_mut().unwrap_or_else(PoisonError::into_inner) = None;
     }
 
-    /// The response begins: variables of scope `req` end.
+    /// Removes the variables of scope `req`. Called when the response begins.
     pub fn end_request(&mut self) {
         self.values.retain(|(key, _)| !key.is(Scope::Req));
         if *self.any_waiting.get_mut()
@@ -218,12 +223,13 @@ fn put(values: &mut Values, key: VarKey, value: Value) {
 
 static PROCESS: LazyLock<RwLock<HashMap<VarKey, Sample<'static>>>> = LazyLock::new(RwLock::default);
 
-/// The value of a variable of scope `proc`.
+/// Returns the value of a `proc` variable.
 pub(super) fn process_get(key: VarKey) -> Option<Sample<'static>> {
     PROCESS.read().unwrap_or_else(PoisonError::into_inner).get(&key).cloned()
 }
 
-/// Sets a variable of scope `proc`, or removes it with `None`. Names are bounded, and so is the map.
+/// Sets a `proc` variable, or removes it with `None`. The limit on names also bounds the map's
+/// size.
 pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
     let mut map = PROCESS.write().unwrap_or_else(PoisonError::into_inner);
     match value {
@@ -233,7 +239,7 @@ pub(super) fn process_set(key: VarKey, value: Option<Sample<'static>>) {
 }
 
 impl crate::exchange::Exchange {
-    /// The value of a variable of any scope.
+    /// Returns the value of a variable of any scope.
     pub fn var(&self, key: VarKey) -> Option<Sample<'_>> {
         if key.is_process() {
             process_get(key)
@@ -255,7 +261,7 @@ impl crate::exchange::Exchange {
         }
     }
 
-    /// [`Self::set_var`] through a shared borrow, for converters.
+    /// Like [`Self::set_var`], but through a shared borrow, for use by converters.
     pub fn set_var_later(&self, key: VarKey, value: Option<Sample<'static>>) {
         if key.is_process() {
             process_set(key, value);

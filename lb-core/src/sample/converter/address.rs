@@ -1,4 +1,4 @@
-//! Addresses.
+//! The `ipmask` converter.
 
 use super::{Row, convert, with};
 use crate::acl::carried;
@@ -8,7 +8,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 pub(super) const ROWS: &[Row] = &[convert("ipmask", Type::Ip, Type::Ip, |args, _| {
     let v4 = mask(args, 0, 32)?.ok_or("missing mask")?;
-    // Without a mask for them, IPv6 addresses have no value, but for those that stand for one of IPv4.
+    // Without an IPv6 mask, an IPv6 address yields no value unless it embeds an IPv4 address.
     let v6 = mask(args, 1, 128)?;
     with((v4, v6), |(v4, v6), input, _| {
         let ip = input.to_ip()?;
@@ -24,7 +24,7 @@ pub(super) const ROWS: &[Row] = &[convert("ipmask", Type::Ip, Type::Ip, |args, _
     })
 })];
 
-/// A mask as a number of bits or as an address.
+/// Parses a mask argument given as a prefix length or as an address.
 fn mask(args: &Args<'_>, index: usize, width: u32) -> Result<Option<u128>, String> {
     if let Ok(Some(bits)) = args.int(index) {
         let bits = u32::try_from(bits).ok().filter(|bits| *bits <= width);

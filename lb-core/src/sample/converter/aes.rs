@@ -1,4 +1,4 @@
-//! AES in the modes GCM and CBC (manual 7.3.1: `aes_gcm_enc` and its like).
+//! AES-GCM and AES-CBC converters such as `aes_gcm_enc` (HAProxy manual 7.3.1).
 
 use super::codec::BASE64;
 use super::secret::Secret;
@@ -14,10 +14,10 @@ pub(super) const ROWS: &[Row] = &[
     convert("aes_gcm_enc", Type::Bin, Type::Bin, |args, _| seal(args)),
 ];
 
-/// The length of a tag.
+/// Length of a GCM authentication tag, in bytes.
 const TAG: usize = 16;
 
-/// What the first three arguments say; the fifth of GCM is data that is vouched for as well.
+/// Common AES arguments: key size, nonce, key and, for GCM, additional authenticated data (AAD).
 struct Given {
     cipher: Cipher,
     nonce: Secret,
@@ -43,7 +43,7 @@ impl Given {
         })
     }
 
-    /// The key, the nonce and the further data, if they have lengths that the cipher can use.
+    /// Returns the key, nonce and AAD, or `None` if a length is invalid for the cipher.
     fn of(&self, exchange: &crate::exchange::Exchange) -> Option<[Vec<u8>; 3]> {
         let (key, nonce) = (self.key.bytes(exchange)?, self.nonce.bytes(exchange)?);
         let further = match &self.further {
@@ -59,7 +59,7 @@ fn gcm(args: &Args<'_>) -> Result<Given, String> {
     Given::read(args, [Cipher::aes_128_gcm(), Cipher::aes_192_gcm(), Cipher::aes_256_gcm()])
 }
 
-/// `aes_gcm_enc(bits,nonce,key,tag[,aad])`: the tag is left in a variable.
+/// Compiles `aes_gcm_enc(bits,nonce,key,tag[,aad])`, which stores the tag in a variable.
 fn seal(args: &Args<'_>) -> Built {
     let given = gcm(args)?;
     let tag = args.var(3).map_err(|why| format!("failed to parse aead_tag : {why}"))?;
@@ -75,13 +75,13 @@ fn seal(args: &Args<'_>) -> Built {
     })
 }
 
-/// `aes_gcm_dec(bits,nonce,key,tag[,aad])`: nothing comes of what the tag does not vouch for.
+/// Compiles `aes_gcm_dec(bits,nonce,key,tag[,aad])`, which yields no value if authentication fails.
 fn unseal(args: &Args<'_>) -> Built {
     let given = gcm(args)?;
     let tag = Secret::read(args, 3, "aead_tag")?;
     with((given, tag), |(given, tag), input, exchange| {
         let [key, nonce, further] = given.of(exchange)?;
-        // A shorter tag would be easier to guess.
+        // Reject truncated tags, which are easier to forge.
         let tag = tag.bytes(exchange).filter(|tag| tag.len() == TAG)?;
         let opened =
             symm::decrypt_aead(given.cipher, &key, Some(&nonce), &further, &input.into_bytes(), &tag);
@@ -91,7 +91,7 @@ fn unseal(args: &Args<'_>) -> Built {
 
 type Turn = fn(Cipher, &[u8], Option<&[u8]>, &[u8]) -> Result<Vec<u8>, openssl::error::ErrorStack>;
 
-/// `aes_cbc_enc(bits,nonce,key)` and the way back.
+/// Compiles `aes_cbc_enc(bits,nonce,key)` or `aes_cbc_dec`.
 fn chained(args: &Args<'_>, turn: Turn) -> Built {
     if args.text(3).is_some_and(|text| !text.is_empty()) {
         return Err("CBC vouches for no further data; use GCM, or leave <aad> out".into());

@@ -1,4 +1,4 @@
-//! Parts of bytes.
+//! The `bytes` converter, which extracts a range of bytes.
 
 use super::text::slice;
 use super::{Row, convert, with};
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row] = &[convert("bytes", Type::Bin, Type::Bin, |args, 
         };
         let bytes = input.into_bytes();
         let start = usize::try_from(read(start)?).ok()?;
-        // What begins behind the end is empty, however long it were.
+        // An offset past the end yields an empty sample, regardless of the length.
         if start > bytes.len() {
             return Some(Sample::Bin(Cow::Borrowed(b"")));
         }

@@ -1,4 +1,5 @@
-//! Verdicts on certificates, in words (manual 7.3.1 "x509_v_err_str").
+//! The `x509_v_err_str` converter, which names a certificate verification error (HAProxy manual
+//! 7.3.1).
 
 use super::{Row, convert, plain};
 use crate::sample::{Sample, Type};

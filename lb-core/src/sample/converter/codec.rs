@@ -1,4 +1,4 @@
-//! Base64, hexadecimal digits and the like.
+//! Converters for base64, hexadecimal and other text encodings of bytes.
 
 use super::{Args, Built, Row, convert, plain, with};
 use crate::sample::value::hex;
@@ -8,10 +8,10 @@ use base64::engine::general_purpose::{GeneralPurpose, GeneralPurposeConfig};
 use base64::engine::{DecodePaddingMode, Engine as _};
 use haproxy_cfg_parser::raw;
 
-/// Base64 (RFC 4648 4). As in HAProxy the bits that no byte takes may be any.
+/// Standard base64 (RFC 4648 4). As in HAProxy, decoding accepts non-zero trailing bits.
 pub(in crate::sample) const BASE64: GeneralPurpose = GeneralPurpose::new(&alphabet::STANDARD, LENIENT);
 
-/// Base64 for URLs (RFC 4648 5), written without padding and read with and without.
+/// URL-safe base64 (RFC 4648 5). Encodes without padding and decodes with or without it.
 pub(super) const BASE64_URL: GeneralPurpose = GeneralPurpose::new(
     &alphabet::URL_SAFE,
     LENIENT.with_encode_padding(false).with_decode_padding_mode(DecodePaddingMode::Indifferent),
@@ -36,7 +36,7 @@ pub(super) const ROWS: &[Row] = &[
     convert("hex2i", Type::Str, Type::Int, |_, _| {
         plain(|input| {
             let text = input.into_bytes();
-            // A NUL ends the text; digits beyond 64 bits shift out at the top.
+            // Parsing stops at a NUL. Digits beyond 64 bits shift out the most significant ones.
             text.split(|byte| *byte == 0)
                 .next()
                 .unwrap_or_default()
@@ -71,10 +71,11 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// Chunks of bytes, each printed, joined by a separator: `be2dec(separator[,size[,truncate]])`.
+/// Compiles a converter like `be2dec(separator[,size[,truncate]])`, which prints fixed-size chunks
+/// joined by a separator.
 fn chunks(args: &Args<'_>, most: usize, print: fn(&[u8], &mut Vec<u8>)) -> Built {
     let separator = raw::bytes(args.text(0).unwrap_or_default()).into_owned();
-    // `be2hex` alone prints everything at once.
+    // Without a chunk size, `be2hex` prints the input as one chunk.
     let whole = if most == usize::MAX { i64::MAX } else { 0 };
     let given = args.int(1)?.unwrap_or(whole);
     let size = usize::try_from(given).ok().filter(|size| (1..=most).contains(size));

@@ -1,4 +1,4 @@
-//! Dates from seconds, milliseconds or microseconds since the epoch.
+//! Converters that format Unix timestamps given in seconds, milliseconds or microseconds.
 
 use super::{Args, Built, Row, convert, with};
 use crate::log::date::zone;
@@ -17,7 +17,8 @@ pub(super) const ROWS: &[Row] = &[
     convert("us_utime", Type::Int, Type::Str, |args, _| formatted(args, 1_000_000, false)),
 ];
 
-/// `http_date([offset[,unit]])` (RFC 9110 5.6.7), with the fraction that its unit has. The offset is in that unit too.
+/// Compiles `http_date([offset[,unit]])` (RFC 9110 5.6.7). The unit applies to the input and the
+/// offset, and determines the fractional digits.
 fn http_date(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     let offset = args.int(0)?.unwrap_or(0);
     let (unit, digits) = match args.text(1) {
@@ -38,16 +39,16 @@ fn http_date(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     })
 }
 
-/// A piece of a date's format.
+/// A segment of a date format.
 enum Piece {
-    /// For strftime(3).
+    /// A format for `strftime(3)`.
     Date(String),
-    /// The first digits of the fraction (`%N`), up to nine.
+    /// Number of fractional digits to print for `%N`, at most nine.
     Fraction(usize),
 }
 
-/// `ltime(format[,offset])` and its kin: strftime(3) as the C locale has it, and `%N` for the fraction of milli- and
-/// microseconds. The offset is in the unit of the input.
+/// Compiles `ltime(format[,offset])` and its variants: `strftime(3)` in the C locale, plus `%N` for
+/// the fraction of millisecond and microsecond inputs. The offset is in the input's unit.
 fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
     let pieces = pieces(args.required(0)?, unit > 1, local);
     let offset = args.int(1)?.unwrap_or(0);
@@ -75,7 +76,8 @@ fn formatted(args: &Args<'_>, unit: i64, local: bool) -> Built {
     })
 }
 
-/// Reads a format. What strftime(3) does not know stands for itself, and what is the locale's is spelled out.
+/// Parses a date format. Unknown directives are kept literally, and locale-dependent ones are
+/// expanded for the C locale.
 fn pieces(format: &str, fraction: bool, local: bool) -> Vec<Piece> {
     let mut pieces = Vec::new();
     let mut date = String::new();
@@ -88,7 +90,7 @@ fn pieces(format: &str, fraction: bool, local: bool) -> Vec<Piece> {
         let (flags, after) = directive.split_at(flags);
         let digits = after.len() - after.trim_start_matches(|c: char| c.is_ascii_digit()).len();
         let (width, after) = after.split_at(digits);
-        // Other digits and eras of the locale, of which C has none.
+        // Skip the `E` and `O` modifiers: the C locale has no alternative eras or digits.
         let name = after.strip_prefix(['E', 'O']).unwrap_or(after);
         let Some(letter) = name.chars().next() else {
             date.push_str("%%");

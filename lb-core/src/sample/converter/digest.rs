@@ -1,4 +1,4 @@
-//! Cryptographic digests.
+//! Converters for cryptographic digests and HMACs.
 
 use super::codec::BASE64;
 use super::{Args, Row, convert, plain, with};
@@ -41,7 +41,7 @@ struct Algorithm {
 }
 
 fn algorithm(args: &Args<'_>) -> Result<Algorithm, String> {
-    // As OpenSSL names them, case ignored.
+    // Algorithms use OpenSSL's names, case-insensitively.
     Ok(match args.required(0)?.to_ascii_lowercase().as_str() {
         "md5" => Algorithm { digest: digest::<Md5>, mac: mac::<Hmac<Md5>> },
         "sha1" => Algorithm { digest: digest::<Sha1>, mac: mac::<Hmac<Sha1>> },

@@ -1,4 +1,5 @@
-//! Names of backends and servers as values (manual 7.3.1: `nbsrv`, `srv_is_up`).
+//! Converters that look up a proxy or server by name, such as `nbsrv` and `srv_is_up` (HAProxy
+//! manual 7.3.1).
 
 use super::{Row, convert, with};
 use crate::sample::fetch::farm::{find, usable};

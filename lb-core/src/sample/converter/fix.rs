@@ -1,4 +1,5 @@
-//! Messages of FIX (Financial Information eXchange): `TAG=VALUE` and a byte 1, again and again.
+//! Converters for FIX (Financial Information eXchange) messages: sequences of `TAG=VALUE` fields,
+//! each terminated by SOH (0x01).
 
 use super::{Row, convert, with};
 use crate::exchange::Exchange;
@@ -21,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// A verdict that no more bytes change: rules need not wait for them.
+/// Returns a final boolean result, so that rules do not wait for more data.
 pub(super) fn verdict(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
     if let Some(peeked) = &exchange.peeked {
         peeked.take_unsettled();
@@ -29,7 +30,7 @@ pub(super) fn verdict(valid: bool, exchange: &Exchange) -> Option<Sample<'_>> {
     Some(Sample::Bool(valid))
 }
 
-/// No value yet: more bytes may give one.
+/// Returns no value and signals that more data may produce one.
 pub(super) fn unfinished(exchange: &Exchange) -> Option<Sample<'_>> {
     if let Some(peeked) = &exchange.peeked {
         peeked.unsettle();
@@ -37,15 +38,15 @@ pub(super) fn unfinished(exchange: &Exchange) -> Option<Sample<'_>> {
     None
 }
 
-/// What ends each field.
+/// Field delimiter (SOH).
 const END: u8 = 1;
-/// Fields that have a place of their own.
+/// Tags whose position in a message is fixed.
 const BEGIN: u64 = 8;
 const LENGTH: u64 = 9;
 const KIND: u64 = 35;
 const SUM: u64 = 10;
 
-/// The number of a tag, or of one of the names that HAProxy knows.
+/// Parses a tag given as a number or as one of the names that HAProxy supports.
 fn tag(name: &str) -> Option<u64> {
     const NAMES: [(&str, u64); 6] = [
         ("BeginString", BEGIN),
@@ -68,14 +69,14 @@ fn number(digits: &[u8]) -> Option<u64> {
     })
 }
 
-/// The field goes on behind the last byte.
+/// Error for input that ends in the middle of a field.
 #[derive(Debug, PartialEq, Eq)]
 struct Unfinished;
 
-/// A field's tag, its value, and the length of both with their signs.
+/// A field's tag, value and total length including `=` and the delimiter.
 type Field<'a> = (u64, &'a [u8], usize);
 
-/// The next field: its tag, its value, and its length with its end. None: it is no field.
+/// Parses the next field. Returns `Ok(None)` if it is malformed.
 fn field(text: &[u8]) -> Result<Option<Field<'_>>, Unfinished> {
     let end = memchr::memchr(END, text).ok_or(Unfinished)?;
     let whole = text.get(..end).unwrap_or_default();
@@ -84,7 +85,7 @@ fn field(text: &[u8]) -> Result<Option<Field<'_>>, Unfinished> {
     Ok(number(name).filter(|tag| *tag > 0).map(|tag| (tag, value, end + 1)))
 }
 
-/// The first value of a tag. What follows something that is no field is not looked at.
+/// Returns the first value of a tag. The search stops at a malformed field.
 fn value(mut text: &[u8], tag: u64) -> Result<Option<&[u8]>, Unfinished> {
     while let Some((found, value, length)) = field(text)? {
         if found == tag {
@@ -95,10 +96,11 @@ fn value(mut text: &[u8], tag: u64) -> Result<Option<&[u8]>, Unfinished> {
     Ok(None)
 }
 
-/// The least that a message has.
+/// Minimum length of a FIX message, in bytes.
 const SHORTEST: usize = 26;
 
-/// True for a message from its first field to its checksum, whatever follows; none: there is more of it to come.
+/// Validates a message from its first field to its checksum, ignoring trailing data. Returns `None`
+/// if it is incomplete.
 fn is_valid(text: &[u8]) -> Option<bool> {
     if text.len() < SHORTEST {
         return None;
@@ -140,7 +142,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// What haproxy 3.2.26 gave; `|` stands for the end of a field.
+    /// The expected results were recorded from HAProxy 3.2.26. `|` represents the field delimiter.
     #[test]
     fn messages_are_judged_as_haproxy_judges_them() {
         for (text, valid) in [

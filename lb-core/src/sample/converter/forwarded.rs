@@ -1,4 +1,5 @@
-//! The `Forwarded` header and its nodes (manual 7.3.1: `rfc7239_*`).
+//! The `rfc7239_*` converters for the `Forwarded` header and its node identifiers (HAProxy manual
+//! 7.3.1).
 
 use super::{Row, convert, plain, with};
 use crate::forwarded::grammar::{Element, Name, Port, element, node};
@@ -16,7 +17,7 @@ pub(super) const ROWS: &[Row] = &[
             "host" => |element| element.host,
             "for" => |element| element.client,
             "by" => |element| element.proxy,
-            // HAProxy takes any name, and finds nothing.
+            // HAProxy accepts an unknown field name and yields no value.
             _ => |_| None,
         };
         with(field, |field, input, _| {
@@ -64,7 +65,7 @@ pub(super) const ROWS: &[Row] = &[
     convert("rfc7239_np", Type::Any, Type::Str, |_, _| {
         plain(|input| {
             if let Sample::Int(port) = input {
-                // HAProxy prints 32 bits of it.
+                // HAProxy prints only the low 32 bits.
                 return Some(Sample::owned((port as u32).to_string().into_bytes()));
             }
             let mut out = Vec::new();

@@ -1,4 +1,5 @@
-//! Hashes that place and compare: the numbers are HAProxy's, since placement on servers depends on them.
+//! Non-cryptographic hash converters. The results match HAProxy's exactly, because server selection
+//! depends on them.
 
 use super::{Args, Built, Row, convert, with};
 pub use crate::net::checksum::{crc32, crc32c};
@@ -29,7 +30,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// A hash with its optional avalanche.
+/// Compiles a 32-bit hash converter, whose optional argument enables the avalanche step.
 fn placed(args: &Args<'_>, hash: fn(&[u8]) -> u32) -> Built {
     let spread = args.int(0)?.unwrap_or(0) != 0;
     with((hash, spread), |(hash, spread), input, _| {
@@ -38,19 +39,19 @@ fn placed(args: &Args<'_>, hash: fn(&[u8]) -> u32) -> Built {
     })
 }
 
-/// The hash of the sdbm database library.
+/// Computes the hash function of the sdbm database library.
 pub fn sdbm(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0u32, |hash, byte| {
         u32::from(*byte).wrapping_add(hash << 6).wrapping_add(hash << 16).wrapping_sub(hash)
     })
 }
 
-/// Bernstein's hash.
+/// Computes Bernstein's djb2 hash.
 pub fn djb2(bytes: &[u8]) -> u32 {
     bytes.iter().fold(5381u32, |hash, byte| (hash << 5).wrapping_add(hash).wrapping_add(u32::from(*byte)))
 }
 
-/// Two words that rotate by amounts taken from themselves; HAProxy names it wt6.
+/// Computes HAProxy's `wt6` hash, which mixes two words with data-dependent rotations.
 pub fn wt6(bytes: &[u8]) -> u32 {
     let (mut low, mut high) = (0xa53c_965a_u32, 0x5ca6_953a_u32);
     let (mut low_step, mut high_step) = (6u32, 18u32);
@@ -64,7 +65,8 @@ pub fn wt6(bytes: &[u8]) -> u32 {
     low ^ high
 }
 
-/// Spreads a hash over all 32 bits: Bob Jenkins' integer hash, then a large prime near three quarters of the space.
+/// Spreads a hash over all 32 bits: applies Bob Jenkins' integer hash, then multiplies by a prime
+/// near three quarters of the range.
 pub fn avalanche(a: u32) -> u32 {
     let a = a.wrapping_add(0x7ed5_5d16).wrapping_add(a << 12);
     let a = a ^ 0xc761_c23c ^ a >> 19;
@@ -79,7 +81,7 @@ pub fn avalanche(a: u32) -> u32 {
 mod tests {
     use super::*;
 
-    /// Read off haproxy 2.6.12.
+    /// The expected values were recorded from HAProxy 2.6.12.
     #[test]
     fn numbers_are_haproxys() {
         let text = b"abcdef";

@@ -1,4 +1,4 @@
-//! Arithmetic and logic on integers; overflow saturates.
+//! Arithmetic and logical converters for integers. Overflow saturates.
 
 use super::{Args, Built, Row, convert, plain, with};
 use crate::sample::{Sample, Type, VarKey};
@@ -54,7 +54,7 @@ fn operation(args: &Args<'_>, apply: fn(i64, i64) -> i64) -> Built {
     })
 }
 
-/// Division by zero gives the largest number, as HAProxy has it.
+/// Divides `a` by `b`. Division by zero yields `i64::MAX`, as in HAProxy.
 fn divide(a: i64, b: i64) -> i64 {
     if b == 0 { i64::MAX } else { a.saturating_div(b) }
 }

@@ -1,4 +1,4 @@
-//! Escapes for JSON strings (manual 7.3.1: `json`).
+//! The `json` converter, which escapes text for a JSON string (HAProxy manual 7.3.1).
 
 use super::{Row, convert, with};
 use crate::sample::{Sample, Type};
@@ -19,12 +19,12 @@ pub(super) const ROWS: &[Row] = &[convert("json", Type::Str, Type::Str, |args, _
     with(reading, |reading, input, _| escape(&input.into_bytes(), *reading).map(Sample::owned))
 })];
 
-/// How the input's bytes are read.
+/// Character encoding of the input.
 #[derive(Clone, Copy)]
 enum Reading {
-    /// Each byte is a character.
+    /// Each byte is one character.
     Latin1,
-    /// UTF-8, and what is done about other bytes.
+    /// UTF-8, with a policy for invalid bytes.
     Utf8(Wrong),
 }
 
@@ -50,7 +50,8 @@ fn escape(text: &[u8], reading: Reading) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// A character, escaped where JSON asks for it; beyond ASCII as `\uXXXX` (surrogate pairs above 0xffff).
+/// Appends a character with JSON escaping. Non-ASCII characters become `\uXXXX`, using surrogate
+/// pairs above 0xffff.
 fn push(character: char, out: &mut Vec<u8>) {
     match character {
         '"' => out.extend_from_slice(b"\\\""),

@@ -1,6 +1,7 @@
-//! A value out of a JSON document by its path (manual 7.3.1: `json_query`; RFC 9535 for the paths it knows).
+//! The `json_query` converter, which extracts a value by JSONPath (HAProxy manual 7.3.1; a subset
+//! of RFC 9535).
 //!
-//! The document is walked, not parsed: a body may end in the middle of it, and what comes before is still found.
+//! The document is scanned instead of fully parsed, so values are still found in a truncated body.
 
 use super::{Args, Row, convert, with};
 use crate::sample::{Sample, Type, parse_int, printf};
@@ -10,7 +11,7 @@ pub(super) const ROWS: &[Row] = &[convert("json_query", Type::Str, Type::Any, |a
     with(query, |query, input, _| query.run(&input.into_bytes()))
 })];
 
-/// A path and what numbers become.
+/// A compiled JSONPath and the output type for numbers.
 pub(super) struct Query {
     path: Vec<Step>,
     integer: bool,
@@ -22,7 +23,8 @@ enum Step {
 }
 
 impl Query {
-    /// `path[,int]` from the argument `first` on; none where there is no path.
+    /// Parses the arguments `path[,int]` starting at index `first`. Returns `None` if the path is
+    /// absent.
     pub(super) fn new(args: &Args<'_>, first: usize) -> Result<Option<Self>, String> {
         let Some(path) = args.text(first).filter(|path| !path.is_empty()) else { return Ok(None) };
         let integer = match args.text(first + 1) {
@@ -34,7 +36,7 @@ impl Query {
         Ok(Some(Self { path, integer }))
     }
 
-    /// The value; none where there is none, and for objects and `null`.
+    /// Returns the value at the path, or `None` if it is missing, an object or `null`.
     pub(super) fn run(&self, document: &[u8]) -> Option<Sample<'static>> {
         let mut at = Cursor(document);
         for step in &self.path {
@@ -59,7 +61,8 @@ impl Query {
                 if !self.integer {
                     return Some(Sample::owned(printf::general(number)));
                 }
-                // What stands before a dot or exponent, as far as every reader of JSON has it exactly (RFC 8259 6).
+                // Take the integer part, if it is in the range that all JSON parsers represent
+                // exactly (RFC 8259 6).
                 let whole = parse_int(text);
                 (whole.unsigned_abs() < 1 << 53).then_some(Sample::Int(whole))
             }
@@ -68,7 +71,7 @@ impl Query {
     }
 }
 
-/// `.key`, `[index]`, in turn; a backslash before a dot or a bracket takes it for a part of the key.
+/// Parses a sequence of `.key` and `[index]` steps. A backslash escapes a dot or bracket in a key.
 fn steps(path: &str) -> Option<Vec<Step>> {
     let mut steps = Vec::new();
     let mut rest = path;
@@ -103,10 +106,10 @@ fn steps(path: &str) -> Option<Vec<Step>> {
     Some(steps)
 }
 
-/// How deep values may be nested.
+/// Maximum nesting depth of JSON values.
 const DEPTH: usize = 32;
 
-/// What is left of a document.
+/// The unread remainder of a JSON document.
 struct Cursor<'a>(&'a [u8]);
 
 impl Cursor<'_> {
@@ -125,7 +128,7 @@ impl Cursor<'_> {
         Some(())
     }
 
-    /// To the value of a key.
+    /// Advances to the value of `key` in an object.
     fn enter_object(&mut self, key: &[u8]) -> Option<()> {
         self.eat(b'{')?;
         loop {
@@ -140,7 +143,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// To a value by its number.
+    /// Advances to the element at `index` in an array.
     fn enter_array(&mut self, index: usize) -> Option<()> {
         self.eat(b'[')?;
         for _ in 0..index {
@@ -150,7 +153,7 @@ impl Cursor<'_> {
         Some(())
     }
 
-    /// Past a value.
+    /// Skips one JSON value.
     fn skip(&mut self, depth: usize) -> Option<()> {
         self.space();
         match self.0.first()? {
@@ -176,7 +179,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// Past items and the bracket behind them.
+    /// Skips comma-separated items and the closing bracket.
     fn items(&mut self, end: u8, item: impl Fn(&mut Self) -> Option<()>) -> Option<()> {
         if self.eat(end).is_some() {
             return Some(());
@@ -198,7 +201,7 @@ impl Cursor<'_> {
         std::str::from_utf8(number).ok()?.parse().ok()
     }
 
-    /// A string without its escapes.
+    /// Reads and unescapes a JSON string.
     fn string(&mut self) -> Option<Vec<u8>> {
         self.0 = self.0.strip_prefix(b"\"")?;
         let mut out = Vec::new();
@@ -219,7 +222,7 @@ impl Cursor<'_> {
                 b'b' => out.push(8),
                 b'f' => out.push(12),
                 b'u' => {
-                    // A zero byte would end the string for some of those who read it.
+                    // Reject NUL, which some consumers would treat as the end of the string.
                     let character = self.unit().filter(|character| *character != '\0')?;
                     out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
                 }
@@ -229,7 +232,7 @@ impl Cursor<'_> {
         }
     }
 
-    /// The character behind `\u`; two of them may form one.
+    /// Decodes the digits after `\u`, including the second escape of a surrogate pair.
     fn unit(&mut self) -> Option<char> {
         let first = self.hex4()?;
         let mut units = vec![first];

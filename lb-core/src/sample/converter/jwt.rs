@@ -1,4 +1,4 @@
-//! JSON Web Tokens (manual 7.3.1: `jwt_*`; RFC 7515, RFC 7518).
+//! The `jwt_*` converters for JSON Web Tokens (HAProxy manual 7.3.1; RFC 7515, RFC 7518).
 
 mod encrypted;
 mod key;
@@ -49,7 +49,7 @@ fn open(opener: &Opener, token: Sample<'_>) -> Option<Sample<'static>> {
     opener.open(&token.into_bytes()).map(|content| Sample::Bin(content.into()))
 }
 
-/// The name of a certificate, or a variable that has it.
+/// A certificate name, or a variable that holds one.
 type Name = Given<String>;
 
 impl Name {
@@ -66,12 +66,13 @@ impl Name {
     }
 }
 
-/// What `jwt_verify` answers beside 0 (the signature is wrong) and 1 (it is right).
+/// Error codes of `jwt_verify`, which otherwise returns 0 (invalid signature) or 1 (valid).
 const UNKNOWN_ALGORITHM: i64 = -1;
 const INVALID_TOKEN: i64 = -3;
 const UNKNOWN_KEY: i64 = -5;
 
-/// A decoded part of a token, or a value in it. It may have any number of parts: encrypted ones have five.
+/// Compiles a converter that decodes or queries one part of a token. The number of parts is not
+/// checked, because encrypted tokens have five.
 fn part(args: &Args<'_>, index: usize) -> Built {
     with(Query::new(args, 0)?, move |query, input, _| {
         let token = input.into_bytes();
@@ -83,13 +84,13 @@ fn part(args: &Args<'_>, index: usize) -> Built {
     })
 }
 
-/// An argument that is fixed, or a variable's value.
+/// An argument that is either a constant or read from a variable.
 enum Given<T> {
     Fixed(T),
     Variable(VarKey),
 }
 
-/// The algorithm that the first argument says, or a variable that has its name.
+/// Parses the first argument as an algorithm name or a variable that holds one.
 fn algorithm(args: &Args<'_>) -> Result<Given<Algorithm>, String> {
     let name = args.required(0)?;
     match (Algorithm::of(name.as_bytes()), VarKey::parse(name)) {
@@ -102,7 +103,7 @@ fn algorithm(args: &Args<'_>) -> Result<Given<Algorithm>, String> {
 }
 
 impl Given<Algorithm> {
-    /// The algorithm, or what the converter answers without one.
+    /// Resolves the algorithm, or returns the converter's error code for an unknown one.
     fn of(&self, exchange: &Exchange) -> Option<Result<Algorithm, i64>> {
         let variable = match self {
             Self::Fixed(algorithm) => return Some(Ok(*algorithm)),
@@ -116,7 +117,7 @@ impl Given<Algorithm> {
     }
 }
 
-/// `jwt_verify_cert(alg,cert)`: the certificate is one that a list lets tokens use (`jwt on`).
+/// Compiles `jwt_verify_cert(alg,cert)`. The certificate must be enabled for tokens with `jwt on`.
 fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let given = (algorithm(args)?, Name::read(args, 1)?, Arc::clone(&context.store));
     with(given, |(algorithm, name, store), input, exchange| {
@@ -125,13 +126,14 @@ fn verify_by_certificate(args: &Args<'_>, context: &mut Context<'_>) -> Built {
             Err(answer) => return Some(Sample::Int(answer)),
         };
         let key = store.for_tokens(&name.text(exchange)?).and_then(|pair| Key::of(&pair.certificate));
-        // A secret is no certificate, and without a signature anybody could have made the token.
+        // Only public-key algorithms are allowed: a certificate is no HMAC secret, and `none` is
+        // trivially forged.
         let key = key.filter(|_| algorithm.needs_file());
         Some(Sample::Int(key.map_or(UNKNOWN_KEY, |key| check(&input.into_bytes(), algorithm, &key))))
     })
 }
 
-/// `jwt_verify(alg,key)`. Keys that are files are read now; none is read while traffic flows.
+/// Compiles `jwt_verify(alg,key)`. Key files are read at load time, never while serving traffic.
 fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let algorithm = algorithm(args)?;
     let text = args.required(1)?;
@@ -141,7 +143,7 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
             Given::Fixed(Key::secret(text.as_bytes()))
         }
         (None, Given::Fixed(_)) => Given::Fixed(Key::read(text, context)?),
-        // Only the token knows: the text may be a secret, or the name of a file.
+        // The algorithm is only known at run time, so the text may be a secret or a file name.
         (None, Given::Variable(_)) => Given::Fixed(Key::either(text, context)),
     };
     with((algorithm, key), |(algorithm, key), input, exchange| {
@@ -157,7 +159,7 @@ fn verify(args: &Args<'_>, context: &mut Context<'_>) -> Built {
                 &secret
             }
         };
-        // With an empty key everybody could sign.
+        // Reject an empty key, with which any client could sign.
         (!key.is_empty()).then(|| Sample::Int(check(&input.into_bytes(), algorithm, key)))
     })
 }
@@ -175,13 +177,13 @@ fn check(token: &[u8], algorithm: Algorithm, key: &Key) -> i64 {
         (_, true) => return INVALID_TOKEN,
         (_, false) => {}
     }
-    // Tokens have no padding (RFC 7515 2): one that has is not right.
+    // JWS forbids base64 padding (RFC 7515 2), so a padded signature is invalid.
     if signature.ends_with(b"=") {
         return 0;
     }
     let Ok(signature) = BASE64_URL.decode(signature) else { return INVALID_TOKEN };
     if matches!(algorithm, Algorithm::Ecdsa(_)) && signature.len() % 2 == 1 {
-        // Such a signature has two halves.
+        // An ECDSA signature consists of two halves of equal length.
         return INVALID_TOKEN;
     }
     key.verify(algorithm, signed, &signature).map_or(UNKNOWN_KEY, i64::from)

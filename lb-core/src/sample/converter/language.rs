@@ -1,4 +1,5 @@
-//! The best language of an `Accept-Language` header (manual 7.3.1: `language`; RFC 9110 12.5.4).
+//! The `language` converter, which negotiates a language from `Accept-Language` (HAProxy manual
+//! 7.3.1; RFC 9110 12.5.4).
 
 use super::{Row, convert, with};
 use crate::sample::{Sample, Type};
@@ -11,7 +12,7 @@ pub(super) const ROWS: &[Row] = &[convert("language", Type::Str, Type::Str, |arg
     })
 })];
 
-/// The known language with the highest weight; of equal ones the first in the header.
+/// Returns the supported language with the highest weight. On a tie, the first in the header wins.
 fn best<'k>(known: &'k [Vec<u8>], header: &[u8]) -> Option<&'k [u8]> {
     let mut best: Option<(u16, &[u8])> = None;
     for item in header.split(|byte| *byte == b',') {
@@ -29,7 +30,7 @@ fn best<'k>(known: &'k [Vec<u8>], header: &[u8]) -> Option<&'k [u8]> {
     best.map(|(_, language)| language)
 }
 
-/// `0.123` as 123.
+/// Parses a quality value into thousandths: `0.123` becomes 123.
 fn thousandths(text: &[u8]) -> u16 {
     let (whole, fraction) = match memchr::memchr(b'.', text) {
         Some(dot) => text.split_at(dot),

@@ -1,6 +1,7 @@
-//! Maps: values by key, from files (manual 7.3.1: `map`).
+//! The `map` converters, which look up a value by key in a map file (HAProxy manual 7.3.1).
 //!
-//! `map_<match>[_<type>](file[,default])`: the match is that of ACLs, the type is what values are read as.
+//! In `map_<match>[_<type>](file[,default])`, `<match>` is an ACL match method and `<type>` is the
+//! output type.
 
 use super::{Args, Built, Output, Row, with};
 use crate::acl::{Map, MapView};
@@ -67,10 +68,10 @@ fn build(args: &Args<'_>, context: &mut Context<'_>, matcher: &'static str, outp
     })
 }
 
-/// Keys and values of a map's file.
+/// Reads the keys and values of a map file.
 fn entries(file: &str, context: &Context<'_>) -> Result<Vec<(String, Option<String>)>, String> {
     let (optional, path) = match file.split_once('@') {
-        // Only commands put something into a list that is no file.
+        // A virtual map has no file and starts empty; it is only filled at runtime.
         Some(("virt", _)) => return Ok(Vec::new()),
         Some(("opt", path)) => (true, path),
         Some(("file", path)) => (false, path),

@@ -1,4 +1,5 @@
-//! Converters by family: one row and one behaviour each (manual 7.3.1 "Converters").
+//! Sample converters (HAProxy manual 7.3.1). Each submodule lists a family of converters in a table
+//! and implements them.
 
 mod address;
 mod aes;
@@ -32,31 +33,32 @@ use crate::plan::Context;
 
 /// A compiled converter.
 pub trait Converter: Send + Sync {
-    /// The converted value, from one that has been cast to the row's input type; none when it has no value.
+    /// Converts a sample that has already been cast to the converter's input type. Returns `None`
+    /// if there is no result.
     fn apply<'a>(&'a self, input: Sample<'a>, exchange: &'a Exchange) -> Option<Sample<'a>>;
 }
 
-/// What building a converter gives; the error says what is wrong with the arguments.
+/// Result of compiling a converter. The error describes the invalid argument.
 pub type Built = Result<Box<dyn Converter>, String>;
 
-/// The type of a converter's values.
+/// Output type of a converter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Always this one.
+    /// A fixed type.
     Is(Type),
-    /// The type of its input.
+    /// The type of the converter's input.
     Same,
 }
 
-/// A converter that has a behaviour.
+/// Definition of an implemented converter.
 pub struct Row {
-    /// The canonical name.
+    /// Canonical converter name.
     pub name: &'static str,
-    /// What its input is cast to.
+    /// Type to which the input sample is cast.
     pub input: Type,
-    /// The type of its values.
+    /// Type of the resulting sample.
     pub output: Output,
-    /// Builds it from its arguments.
+    /// Compiles the converter from its arguments.
     pub build: fn(&Args<'_>, &mut Context<'_>) -> Built,
 }
 
@@ -88,17 +90,17 @@ const FAMILIES: &[&[Row]] = &[
     variable::ROWS,
 ];
 
-/// Every converter that has a behaviour.
+/// Iterates over all implemented converters.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
     FAMILIES.iter().copied().flatten()
 }
 
-/// The row of a name. Names are looked up at load only.
+/// Finds a converter by name. The linear search only runs while loading the configuration.
 pub fn row(name: &str) -> Option<&'static Row> {
     rows().find(|row| row.name == name)
 }
 
-/// Shorthand for a row.
+/// Defines a converter with a fixed output type.
 const fn convert(
     name: &'static str,
     input: Type,
@@ -108,7 +110,7 @@ const fn convert(
     Row { name, input, output: Output::Is(output), build }
 }
 
-/// A converter that only looks at its input and prepared arguments.
+/// Creates a converter from precompiled arguments and a conversion function.
 fn with<T, F>(data: T, apply: F) -> Built
 where
     T: Send + Sync + 'static,
@@ -128,7 +130,7 @@ where
     Ok(Box::new(With(data, apply)))
 }
 
-/// A converter without arguments.
+/// Creates a converter that takes no arguments.
 fn plain<F>(apply: F) -> Built
 where
     F: for<'a> Fn(Sample<'a>) -> Option<Sample<'a>> + Send + Sync + 'static,

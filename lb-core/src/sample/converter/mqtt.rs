@@ -1,4 +1,4 @@
-//! The first packets of MQTT 3.1, 3.1.1 and 5.0: CONNECT and CONNACK.
+//! Converters for the CONNECT and CONNACK packets of MQTT 3.1, 3.1.1 and 5.0.
 
 use super::fix::{unfinished, verdict};
 use super::{Row, convert, with};
@@ -31,7 +31,7 @@ pub(super) const ROWS: &[Row] = &[
 const CONNECT: u8 = 1;
 const CONNACK: u8 = 2;
 
-/// What can be asked for.
+/// A field that `mqtt_field_value` can extract.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Field {
     Flags,
@@ -44,11 +44,11 @@ enum Field {
     Password,
     Keepalive,
     ReasonCode,
-    /// A property of version 5.0.
+    /// An MQTT 5.0 property, by identifier.
     Property(u8),
 }
 
-/// Names of fields, and the type of packet that has them; 0: both.
+/// Field names and the packet type that contains each; 0 means both CONNECT and CONNACK.
 const FIELDS: [(&str, u8, Field); 10] = [
     ("flags", 0, Field::Flags),
     ("protocol_name", CONNECT, Field::ProtocolName),
@@ -62,7 +62,7 @@ const FIELDS: [(&str, u8, Field); 10] = [
     ("reason_code", CONNACK, Field::ReasonCode),
 ];
 
-/// Types of packets, from 1.
+/// Packet type names, starting at type 1.
 const KINDS: [&str; 15] = [
     "connect",
     "connack",
@@ -102,7 +102,7 @@ fn field(kind: u8, name: &str) -> Option<Field> {
     named.map(|row| row.2).or_else(property)
 }
 
-/// Where properties stand.
+/// Part of a packet in which a property may appear.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     Connect,
@@ -121,22 +121,22 @@ impl Place {
     }
 }
 
-/// The form of a property's value.
+/// Data type of a property value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Form {
-    /// 0 or 1.
+    /// One byte that must be 0 or 1.
     Switch,
-    /// Two bytes.
+    /// A two-byte integer.
     Short,
-    /// Two bytes that are not 0.
+    /// A non-zero two-byte integer.
     ShortAbove0,
-    /// Four bytes.
+    /// A four-byte integer.
     Long,
-    /// Four bytes that are not 0.
+    /// A non-zero four-byte integer.
     LongAbove0,
-    /// Text, or bytes, behind their length.
+    /// A length-prefixed string or binary data.
     Text,
-    /// Two texts; may stand more than once.
+    /// A pair of strings. The property may be repeated.
     Pair,
 }
 
@@ -152,7 +152,7 @@ const fn row(id: u8, form: Form, packets: &'static [Place]) -> Property {
 
 use Place::{Connack, Connect, Will};
 
-/// Properties of version 5.0 (section 2.2.2.2).
+/// MQTT 5.0 properties (section 2.2.2.2 of the specification).
 const PROPERTIES: &[Property] = &[
     row(1, Form::Switch, &[Will]),
     row(2, Form::Long, &[Will]),
@@ -187,16 +187,16 @@ enum Value<'a> {
     Text(&'a [u8]),
 }
 
-/// Why bytes are no packet.
+/// Error from parsing an MQTT packet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Broken {
-    /// The bytes are another thing.
+    /// The data is not a valid CONNECT or CONNACK packet.
     Wrong,
-    /// More may come.
+    /// The packet is truncated; more data may arrive.
     Short,
 }
 
-/// What a packet says, in its order.
+/// A parsed packet: its type and its fields in wire order.
 #[derive(Debug, Default)]
 struct Packet<'a> {
     kind: u8,
@@ -217,7 +217,7 @@ impl<'a> Packet<'a> {
         Some(())
     }
 
-    /// Reads properties. A number that is not there is 0 to HAProxy.
+    /// Parses a property list. As in HAProxy, absent numeric properties read as 0.
     fn properties(&mut self, reader: &mut Reader<'a>, place: Place) -> Option<()> {
         let length = reader.length()?;
         let mut reader = Reader(reader.take(length)?);
@@ -254,7 +254,7 @@ impl<'a> Packet<'a> {
     }
 }
 
-/// Bytes from the front.
+/// Cursor over the unread bytes of a packet.
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
@@ -281,7 +281,8 @@ impl<'a> Reader<'a> {
         self.take(length.into())
     }
 
-    /// A number of one to four bytes with seven bits each, the lowest first.
+    /// Reads a variable byte integer: one to four bytes of seven bits each, least significant
+    /// first.
     fn length(&mut self) -> Option<usize> {
         let mut length = 0;
         for place in 0..4 {
@@ -295,13 +296,14 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Reads the packet that bytes begin with. HAProxy takes what follows a short CONNACK for a part of it, lb does not.
+/// Parses the packet at the start of `bytes`. Unlike HAProxy, lb does not treat data after a short
+/// CONNACK as part of it.
 fn packet(bytes: &[u8]) -> Result<Packet<'_>, Broken> {
     let mut reader = Reader(bytes);
     let first = reader.byte().filter(|_| bytes.len() > 1).ok_or(Broken::Short)?;
     let length = reader.length().ok_or(Broken::Wrong)?;
     let packet = Packet { kind: first >> 4, fields: Vec::new() };
-    // No flags belong to these two.
+    // The fixed header flags of CONNECT and CONNACK must be zero.
     if !matches!(packet.kind, CONNECT | CONNACK) || first & 0xf != 0 {
         return Err(Broken::Wrong);
     }
@@ -346,7 +348,7 @@ fn connack<'a>(mut packet: Packet<'a>, mut reader: Reader<'a>) -> Option<Packet<
     packet.number(Field::Flags, flags);
     let reason = reader.byte()?;
     packet.number(Field::ReasonCode, reason);
-    // Only 5.0 has properties, if none.
+    // Only MQTT 5.0 has a property list, even if it is empty.
     let version: u8 = if reader.0.is_empty() { 4 } else { 5 };
     packet.number(Field::ProtocolVersion, version);
     if version == 5 {

@@ -1,4 +1,5 @@
-//! Fields of protocol buffers messages, plain or within gRPC (manual 7.3.1: `protobuf`, `ungrpc`).
+//! The `protobuf` and `ungrpc` converters, which extract fields from Protocol Buffers messages
+//! (HAProxy manual 7.3.1).
 
 use super::{Args, Built, Row, convert, with};
 use crate::sample::{Sample, Type};
@@ -10,8 +11,8 @@ pub(super) const ROWS: &[Row] = &[
     convert("ungrpc", Type::Bin, Type::Bin, ungrpc),
 ];
 
-/// Each message has a byte that says whether it is compressed, which HAProxy does not look at, and four with its length
-/// (gRPC over HTTP/2, "Length-Prefixed-Message").
+/// Compiles `ungrpc`. Each message has a one-byte compression flag, which HAProxy ignores, and a
+/// four-byte length (gRPC over HTTP/2, "Length-Prefixed-Message").
 fn ungrpc(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     with(Field::new(args)?, |field, input, _| {
         let bytes = input.into_bytes();
@@ -29,13 +30,13 @@ fn ungrpc(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     })
 }
 
-/// A field by the numbers that lead to it, and what its bytes mean.
+/// A path of field numbers and the optional type of the final field.
 struct Field {
     path: Vec<u64>,
     kind: Option<Kind>,
 }
 
-/// How a value is encoded on the wire, and how it becomes a number.
+/// Wire type of a scalar field and its conversion to an integer.
 #[derive(Clone, Copy)]
 struct Kind {
     wire: u64,
@@ -104,7 +105,8 @@ impl Field {
     }
 }
 
-/// The bytes of the first field with that number, and that encoding where one is asked for.
+/// Returns the bytes of the first field with this number, provided that it has the wire type
+/// `wire`, if given.
 fn value(message: &[u8], number: u64, wire: Option<u64>) -> Option<&[u8]> {
     let mut rest = message;
     loop {
@@ -127,7 +129,7 @@ fn value(message: &[u8], number: u64, wire: Option<u64>) -> Option<&[u8]> {
     }
 }
 
-/// A number in groups of seven bits, and what follows it.
+/// Decodes a varint and returns it with the remaining bytes.
 fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let mut number = 0;
     for (index, byte) in bytes.iter().enumerate().take(10) {

@@ -1,4 +1,4 @@
-//! Arguments in base64: written down, or the value of a variable.
+//! Base64-encoded converter arguments, given literally or through a variable.
 
 use super::Args;
 use super::codec::BASE64;
@@ -13,10 +13,10 @@ pub(super) enum Secret {
 }
 
 impl Secret {
-    /// Reads the argument that has this name.
+    /// Parses the argument at `index`. `name` identifies it in error messages.
     ///
     /// # Errors
-    /// The argument is neither of the two.
+    /// Fails if the argument is neither base64 nor a variable name.
     pub(super) fn read(args: &Args<'_>, index: usize, name: &str) -> Result<Self, String> {
         let text = args.required(index)?;
         if let Some(key) = VarKey::parse(text) {
@@ -29,7 +29,7 @@ impl Secret {
         })
     }
 
-    /// The bytes; none: the variable has no such value.
+    /// Returns the decoded bytes, or `None` if the variable is unset or not valid base64.
     pub(super) fn bytes(&self, exchange: &Exchange) -> Option<Cow<'_, [u8]>> {
         match self {
             Self::Fixed(bytes) => Some(bytes.into()),

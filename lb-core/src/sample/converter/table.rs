@@ -1,4 +1,5 @@
-//! What a stick table knows of a value (manual 7.3.1 "in_table", "table_http_req_rate").
+//! Converters that look up their input in a stick table, such as `in_table` and
+//! `table_http_req_rate` (HAProxy manual 7.3.1).
 
 use super::{Built, Output, Row, with};
 use crate::plan::Context;
@@ -8,14 +9,14 @@ use crate::sample::{Sample, Type};
 use crate::table::{Data, Entry, Table, of_sample};
 use std::sync::Arc;
 
-/// Rows `table_NAME(table)`.
+/// Defines converters of the form `table_NAME(table)`.
 macro_rules! rows {
     ($($name:literal $ask:expr),+ $(,)?) => {
         &[$(row(concat!("table_", $name), Type::Int, |args, context| ask(args, context, false, $ask)),)+]
     };
 }
 
-/// Rows `table_NAME(element,table)`.
+/// Defines converters of the form `table_NAME(element,table)`.
 macro_rules! arrays {
     ($($name:literal $ask:expr),+ $(,)?) => {
         &[$(row(concat!("table_", $name), Type::Int, |args, context| ask(args, context, true, $ask)),)+]
@@ -93,7 +94,7 @@ fn ask(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) -> 
     let index = if is_array { element(args)? } else { 0 };
     let table = named(args, usize::from(is_array), context)?;
     with((table, index, ask), |(table, index, ask), input, _| {
-        // What cannot be a key of the table has counted nothing.
+        // An input that cannot be cast to the table's key type yields 0, like a missing entry.
         let key = of_sample(&table.spec, input);
         let entry = key.and_then(|key| if ask.creates() { table.enter(&key) } else { table.find(&key) });
         let value = match entry {
@@ -104,7 +105,8 @@ fn ask(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) -> 
     })
 }
 
-/// Milliseconds of an entry; where there is none, the second argument, if any.
+/// Compiles a converter that yields an entry's time in milliseconds, or the optional second
+/// argument if there is no entry.
 fn time(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Table, &Entry) -> Option<u64>) -> Built {
     let table = named(args, 0, context)?;
     with((table, args.int(1)?, read), |(table, default, read), input, _| {

@@ -1,4 +1,4 @@
-//! Strings: case, trimming, fields and words, regular expressions.
+//! String converters: case, trimming, fields, words and regex substitution.
 
 use super::{Args, Built, Row, convert, plain, with};
 use crate::acl::Pattern;
@@ -60,7 +60,8 @@ pub(super) const ROWS: &[Row] = &[
             Some(Sample::Int(compare(&left, &right)))
         })
     }),
-    // Not a string, which would end at its first zero byte: two signatures may begin with one.
+    // The input is not cast to a string, which would truncate it at a NUL: signatures may start
+    // with one.
     convert("secure_memcmp", Type::Any, Type::Bool, |args, _| {
         with(variable(args)?, |key, input, exchange| {
             let (left, right) = (input.into_bin()?, exchange.var(*key)?.into_bin()?);
@@ -113,7 +114,7 @@ pub(super) const ROWS: &[Row] = &[
         plain(|input| {
             let text = input.into_bytes();
             let port = text.get(host_end(&text) + 1..).unwrap_or_default();
-            // Whatever stands there is taken for digits, as HAProxy does.
+            // Like HAProxy, treat every byte as a digit without validating it.
             let number = port.iter().fold(0u32, |number, byte| {
                 number.wrapping_mul(10).wrapping_add(u32::from(*byte).wrapping_sub(u32::from(b'0')))
             });
@@ -122,7 +123,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// Changes case only where something changes.
+/// Converts the case of the text, copying it only if a byte changes.
 fn change<'a>(text: Cow<'a, [u8]>, needed: fn(&u8) -> bool, apply: fn(&mut [u8])) -> Cow<'a, [u8]> {
     if !text.iter().any(needed) {
         return text;
@@ -132,7 +133,7 @@ fn change<'a>(text: Cow<'a, [u8]>, needed: fn(&u8) -> bool, apply: fn(&mut [u8])
     Cow::Owned(text)
 }
 
-/// The bytes from `start` to `end`, as far as they are there.
+/// Returns the bytes from `start` to `end`, clamped to the length of the text.
 pub(super) fn slice(text: Cow<'_, [u8]>, start: usize, end: usize) -> Cow<'_, [u8]> {
     let end = end.min(text.len());
     match text {
@@ -145,7 +146,7 @@ fn variable(args: &Args<'_>) -> Result<VarKey, String> {
     args.var(0)?.ok_or_else(|| "missing variable name".into())
 }
 
-/// As strncmp and strlen order them.
+/// Compares like `strncmp`, breaking ties by length.
 fn compare(left: &[u8], right: &[u8]) -> i64 {
     match left.iter().zip(right).find(|(a, b)| a != b) {
         Some((a, b)) => i64::from(*a) - i64::from(*b),
@@ -157,19 +158,20 @@ fn compare(left: &[u8], right: &[u8]) -> i64 {
     }
 }
 
-/// Where the host of `host[:port]` ends: at the last colon that no brackets protect.
+/// Returns the end of the host in `host[:port]`: the last colon outside brackets.
 fn host_end(text: &[u8]) -> usize {
     let after = if text.first() == Some(&b'[') { memchr::memchr(b']', text).unwrap_or(0) } else { 0 };
     let rest = text.get(after..).unwrap_or_default();
     memchr::memrchr(b':', rest).map_or(text.len(), |colon| after + colon)
 }
 
-/// `field` and `word`: pieces between delimiters, from 1, or from -1 backwards; `count` of them, 0 for all.
+/// The `field` and `word` converters. They extract `count` delimited fields (0 for all) from a
+/// 1-based index, which counts from the end if negative.
 struct Pieces {
     index: i64,
     delimiters: Vec<u8>,
     count: usize,
-    /// `word`: runs of delimiters are one.
+    /// Whether consecutive delimiters count as one, as for `word`.
     skip_empty: bool,
 }
 
@@ -181,8 +183,9 @@ impl Pieces {
         Ok(Self { index, delimiters: raw::bytes(args.required(1)?).into_owned(), count, skip_empty })
     }
 
-    /// The range of the pieces asked for; none where the index is beyond them. Where there are fewer than that it goes to the
-    /// text's end, delimiters and all.
+    /// Returns the byte range of the selected fields, or `None` if the index is out of range. With
+    /// fewer than `count` fields left, the range extends to the end of the text, including
+    /// delimiters.
     fn range(&self, text: &[u8]) -> Option<(usize, usize)> {
         let mut spans = Vec::new();
         let mut start = 0;
@@ -215,7 +218,8 @@ impl super::Converter for Pieces {
     }
 }
 
-/// `regsub(regex,substitute[,flags])`: `\1` to `\9` are groups; flags `g` (all) and `i` (ignore case).
+/// Compiles `regsub(regex,substitute[,flags])`. `\1` to `\9` refer to capture groups; the flags are
+/// `g` (replace all) and `i` (ignore case).
 fn regsub(args: &Args<'_>, _: &mut crate::plan::Context<'_>) -> Built {
     let flags = args.text(2).unwrap_or_default();
     if let Some(flag) = flags.chars().find(|flag| !"gi".contains(*flag)) {

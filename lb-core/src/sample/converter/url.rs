@@ -1,4 +1,4 @@
-//! Percent-encoding (RFC 3986 2.1).
+//! Converters for percent-encoding (RFC 3986 2.1) and query parameters.
 
 use super::{Row, convert, with};
 use crate::sample::{Sample, Type};
@@ -7,7 +7,7 @@ use std::borrow::Cow;
 
 pub(super) const ROWS: &[Row] = &[
     convert("url_dec", Type::Str, Type::Str, |args, _| {
-        // In a form, and in a query, a plus is a space.
+        // In form data and query strings, `+` decodes to a space.
         with(args.int(0)?.unwrap_or(0) != 0, |form, input, _| {
             decode(input.into_bytes(), *form).map(Sample::Str)
         })
@@ -29,7 +29,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// A byte, as itself or as `0x` and its number.
+/// Parses a delimiter given as one character or as `0x` and a hexadecimal byte.
 fn delimiter(text: &str) -> Result<u8, String> {
     let number = text.strip_prefix("0x").and_then(|digits| u8::from_str_radix(digits, 16).ok());
     match (&*raw::bytes(text), number) {
@@ -39,7 +39,8 @@ fn delimiter(text: &str) -> Result<u8, String> {
     }
 }
 
-/// None for a percent sign without two digits after it, and for a zero byte, which would end the string.
+/// Percent-decodes the text. Returns `None` for an invalid escape, and for `%00`, which would
+/// truncate the string.
 fn decode(text: Cow<'_, [u8]>, form: bool) -> Option<Cow<'_, [u8]>> {
     if memchr::memchr2(b'%', b'+', &text).is_none() {
         return Some(text);

@@ -1,4 +1,4 @@
-//! Variables set in passing (manual 7.3.1: `set-var`, `unset-var`).
+//! The `set-var` and `unset-var` converters, which pass their input through (HAProxy manual 7.3.1).
 
 use super::{Output, Row, with};
 use crate::sample::{Conditions, Sample, Type};
@@ -12,7 +12,7 @@ pub(super) const ROWS: &[Row] = &[
             let key = args.var(0)?.ok_or("missing variable name")?;
             let names = (1..args.list.len()).filter_map(|index| args.text(index));
             let conditions = Conditions::new(names.filter(|name| !name.is_empty()), key)?;
-            // What is not set is not passed on either.
+            // If the variable is not set, the converter yields no value either.
             let reachable = key.is_reachable(args.place);
             with((key, conditions, reachable), |(key, conditions, reachable), input, exchange| {
                 let set = *reachable && conditions.hold(|| exchange.var(*key), &input);

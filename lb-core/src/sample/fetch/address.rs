@@ -1,4 +1,4 @@
-//! Addresses of the client's connection, and of the server's (manual 7.3.3).
+//! Fetches for the addresses of the client and server connections (HAProxy manual 7.3.3).
 
 use super::{Row, fetch, plain};
 use crate::sample::Needs::{Client, Server};
@@ -12,7 +12,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("dst", Type::Ip, Client, |_, _| plain(|exchange| ip(exchange.dst()))),
     fetch("dst_port", Type::Int, Client, |_, _| plain(|exchange| port(exchange.dst()))),
     fetch("dst_is_local", Type::Bool, Client, |_, _| plain(|exchange| local(exchange.dst()))),
-    // The connection's own addresses, whatever later rules have set.
+    // The `fc_*` fetches ignore addresses set by rules after `tcp-request connection`.
     fetch("fc_src", Type::Ip, Client, |_, _| plain(|exchange| ip(exchange.session.ends.0))),
     fetch("fc_src_port", Type::Int, Client, |_, _| plain(|exchange| port(exchange.session.ends.0))),
     fetch("fc_src_is_local", Type::Bool, Client, |_, _| plain(|exchange| local(exchange.session.ends.0))),
@@ -26,7 +26,7 @@ pub(super) const ROWS: &[Row] = &[
 ];
 
 fn ip(address: Option<SocketAddr>) -> Option<Sample<'static>> {
-    // A v4 client on a v6 socket is a v4 client.
+    // Report an IPv4 client on an IPv6 socket with its IPv4 address.
     address.map(|address| Sample::Ip(address.ip().to_canonical()))
 }
 
@@ -34,7 +34,7 @@ fn port(address: Option<SocketAddr>) -> Option<Sample<'static>> {
     address.map(|address| Sample::int(address.port()))
 }
 
-/// True when the address belongs to this machine: when it can be bound.
+/// Tests whether the address is local to this machine by trying to bind to it.
 fn local(address: Option<SocketAddr>) -> Option<Sample<'static>> {
     let ip = address?.ip().to_canonical();
     let local = match ip {

@@ -1,4 +1,4 @@
-//! Arguments of fetches and converters, read at load.
+//! Typed access to the arguments of fetches and converters, at load time.
 
 use crate::http::HeaderKey;
 use crate::plan::Context;
@@ -7,14 +7,14 @@ use haproxy_cfg_parser::model::{Arg, Userlist, VarName};
 use haproxy_cfg_parser::raw;
 use std::net::IpAddr;
 
-/// The arguments of one fetch or converter, and where it stands.
+/// The arguments of a fetch or converter, and the place where it is evaluated.
 ///
-/// The parser has checked their number and types; what is asked for here and missing is optional.
+/// The parser has already checked their number and types, so a missing argument is an optional one.
 #[derive(Clone, Copy)]
 pub struct Args<'a> {
-    /// As parsed.
+    /// The parsed arguments.
     pub list: &'a [Arg],
-    /// Where the expression stands.
+    /// Place where the expression is evaluated.
     pub place: Place,
 }
 
@@ -23,7 +23,7 @@ impl<'a> Args<'a> {
         self.list.get(index).filter(|arg| !matches!(arg, Arg::Absent))
     }
 
-    /// A string.
+    /// Returns a string argument, if present.
     pub fn text(&self, index: usize) -> Option<&'a str> {
         match self.get(index)? {
             Arg::Str(text) | Arg::Regex(text, _) => Some(text),
@@ -31,12 +31,12 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// A string that must be there.
+    /// Returns a mandatory string argument.
     pub fn required(&self, index: usize) -> Result<&'a str, String> {
         self.text(index).ok_or_else(|| format!("missing argument {}", index + 1))
     }
 
-    /// An integer; `Ok(None)` when it is not there.
+    /// Returns an integer argument, or `Ok(None)` if it is absent.
     pub fn int(&self, index: usize) -> Result<Option<i64>, String> {
         match self.get(index) {
             None => Ok(None),
@@ -51,12 +51,12 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// A header name, prepared for look-ups.
+    /// Returns a header name argument as a lookup key.
     pub fn header(&self, index: usize) -> Option<HeaderKey> {
         self.text(index).filter(|name| !name.is_empty()).map(|name| HeaderKey::new(&raw::bytes(name)))
     }
 
-    /// An address.
+    /// Returns an IP address argument, or `Ok(None)` if it is absent.
     pub fn ip(&self, index: usize) -> Result<Option<IpAddr>, String> {
         match self.get(index) {
             None => Ok(None),
@@ -68,7 +68,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// A variable; `Ok(None)` when it is not there.
+    /// Returns a variable argument, or `Ok(None)` if it is absent.
     pub fn var(&self, index: usize) -> Result<Option<VarKey>, String> {
         match self.get(index) {
             None => Ok(None),
@@ -79,7 +79,7 @@ impl<'a> Args<'a> {
         }
     }
 
-    /// The userlist that an argument names.
+    /// Returns the `userlist` named by an argument.
     pub fn userlist<'c>(&self, index: usize, context: &Context<'c>) -> Result<&'c Userlist, String> {
         let name = self.required(index)?;
         context

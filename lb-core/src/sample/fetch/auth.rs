@@ -1,4 +1,4 @@
-//! Basic authentication and userlists (manual 3.4, 7.3.6: `http_auth`).
+//! Fetches for HTTP authentication and userlists, such as `http_auth` (HAProxy manual 3.4, 7.3.6).
 
 mod known;
 mod password;
@@ -19,7 +19,8 @@ use std::collections::HashMap;
 pub(super) const ROWS: &[Row] = &[
     fetch("http_auth", Type::Bool, Request, |args, context| {
         let users = Users::compile(args.userlist(0, context)?)?;
-        // Without credentials there is no value, so that neither `found` nor `not` holds.
+        // Yield no value without credentials, so that neither `-m found` nor the `not` converter
+        // matches.
         with(users, |users, exchange| {
             let (user, password) = basic(exchange)?;
             Some(Sample::Bool(users.find(&user, &password).is_some()))
@@ -56,15 +57,15 @@ fn bearer(args: &super::Args<'_>) -> Built {
     })
 }
 
-/// Scheme and credentials of a header's first element.
+/// Splits the first element of an authorization header into scheme and credentials.
 fn split(value: &[u8]) -> Option<(&[u8], &[u8])> {
     let value = value.get(..element_end(value))?;
     let space = memchr::memchr(b' ', value)?;
     Some((value.get(..space)?, value.get(space..)?.trim_ascii()))
 }
 
-/// Scheme and credentials of the request; with `option http-use-proxy-header` those for the proxy, where it is in proxy
-/// form.
+/// Returns the request's authentication scheme and credentials. With
+/// `option http-use-proxy-header`, a proxy-style request uses `Proxy-Authorization`.
 fn scheme(exchange: &Exchange) -> Option<(&[u8], &[u8])> {
     let proxied = exchange.frontend.options.http_use_proxy_header
         && !matches!(exchange.request.target().first(), Some(b'/' | b'*'));
@@ -72,7 +73,7 @@ fn scheme(exchange: &Exchange) -> Option<(&[u8], &[u8])> {
     split(exchange.request.headers.first_of(id)?)
 }
 
-/// User and password of basic authentication (RFC 7617).
+/// Decodes the user name and password of basic authentication (RFC 7617).
 pub(crate) fn basic(exchange: &Exchange) -> Option<(Vec<u8>, Vec<u8>)> {
     let (scheme, credentials) = scheme(exchange)?;
     if !scheme.eq_ignore_ascii_case(b"basic") {
@@ -109,7 +110,7 @@ impl Users {
         Ok(Self { users })
     }
 
-    /// The user whose name and password the request carries.
+    /// Returns the user that the request's credentials authenticate.
     fn of(&self, exchange: &Exchange) -> Option<(Vec<u8>, &Entry)> {
         let (user, password) = basic(exchange)?;
         let entry = self.find(&user, &password)?;
@@ -121,7 +122,8 @@ impl Users {
     }
 }
 
-/// The value is the user's name; the matcher `auth` asks for the groups.
+/// The `http_auth_group` fetch. Its value is the user name, but the `auth` match method tests the
+/// user's groups.
 struct Group(Users);
 
 impl Fetch for Group {

@@ -1,4 +1,4 @@
-//! The part of the request's body that has been read (manual 7.3.6: `req.body`).
+//! Fetches for the buffered part of the request body, such as `req.body` (HAProxy manual 7.3.6).
 
 use super::url::params;
 use super::{Row, fetch, plain, with};

@@ -1,4 +1,4 @@
-//! Where a response comes from: `res.cache_hit`, `res.cache_name`.
+//! The `res.cache_hit` and `res.cache_name` fetches.
 
 use super::{Row, fetch, plain};
 use crate::cache::Hit;

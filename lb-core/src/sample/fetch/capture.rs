@@ -1,4 +1,5 @@
-//! What was captured of a request and its response (manual 7.3.6, 7.3.7: `capture.*`).
+//! The `capture.*` fetches, which read captured parts of the request and response (HAProxy manual
+//! 7.3.6, 7.3.7).
 
 use super::{Args, Row, fetch, plain, with};
 use crate::http::message::path_start;
@@ -40,7 +41,7 @@ fn slot(args: &Args<'_>) -> Result<usize, String> {
     usize::try_from(index).map_err(|_| format!("capture index {index} is negative"))
 }
 
-/// A word of the request line.
+/// Returns the space-separated field at `index` of a request line.
 pub(crate) fn word(line: &[u8], index: usize) -> Option<&[u8]> {
     line.split(|byte| *byte == b' ').nth(index)
 }

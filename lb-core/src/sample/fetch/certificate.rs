@@ -1,4 +1,5 @@
-//! Certificates of the client, of this side and of the server (manual 7.3.4 "ssl_c_der", "ssl_f_der", "ssl_s_der").
+//! Fetches for the client (`ssl_c_*`), frontend (`ssl_f_*`) and server (`ssl_s_*`) certificates
+//! (HAProxy manual 7.3.4).
 
 use super::tls::{client, number, server};
 use super::{Args, Built, Row, fetch, plain, with};
@@ -8,10 +9,10 @@ use crate::sample::{Sample, Type};
 use crate::tls::certificate;
 use openssl::x509::X509;
 
-/// Finds a certificate.
+/// Function that selects one of an exchange's certificates.
 type Of = fn(&Exchange) -> Option<&X509>;
 
-/// Rows that each certificate has, by the beginning of their names.
+/// Defines the fetches common to all certificates, under the given name prefix.
 macro_rules! certificate {
     ($prefix:literal, $needs:ident, $of:path) => {
         &[
@@ -71,12 +72,12 @@ fn of_server(exchange: &Exchange) -> Option<&X509> {
     server(exchange)?.peer.as_ref()
 }
 
-/// The authority at the end of the client's chain.
+/// Returns the root CA of the client's certificate chain.
 fn root(exchange: &Exchange) -> Option<&X509> {
     client(exchange)?.root.as_ref()
 }
 
-/// Certificates as the peer sent them, one after the other.
+/// Concatenates the DER certificates in the order that the peer sent them.
 fn chain(certificates: &[X509]) -> Option<Sample<'static>> {
     let all: Vec<u8> = certificates.iter().filter_map(certificate::der).flatten().collect();
     (!all.is_empty()).then(|| Sample::Bin(all.into()))
@@ -90,7 +91,7 @@ fn said(of: Of, read: fn(&X509) -> Option<String>) -> Built {
     plain(move |exchange| Some(Sample::Str(read(of(exchange)?)?.into_bytes().into())))
 }
 
-/// A distinguished name: the whole, or one part of it (`ssl_c_s_dn(cn)`).
+/// Compiles a fetch for a distinguished name or one of its attributes, as in `ssl_c_s_dn(cn)`.
 fn name(args: &Args<'_>, of: Of, side: certificate::Side) -> Built {
     let wanted = certificate::Wanted::new(args.text(0), args.int(1)?, args.text(2))?;
     with(wanted, move |wanted, exchange| {

@@ -1,4 +1,4 @@
-//! The client's connection, its frontend and its listener (manual 7.3.3).
+//! Fetches for the client connection, its frontend and its listener (HAProxy manual 7.3.3).
 
 use super::{Built, Row, fetch, plain};
 use crate::exchange::Exchange;
@@ -34,7 +34,7 @@ pub(super) const ROWS: &[Row] = &[
         })
     }),
     fetch("so_name", Type::Str, Client, |_, _| {
-        // A listener without a `name` has none here, though statistics number it.
+        // A listener without a `name` yields no value, although statistics give it a numbered name.
         plain(|exchange| {
             let name = exchange.session.listener.name.as_str();
             (!name.starts_with("sock-")).then(|| Sample::str(name.as_bytes()))
@@ -86,17 +86,18 @@ pub(super) const ROWS: &[Row] = &[
     fetch("fc_pp_tlv", Type::Str, Client, |args, _| value_of(kind(args.required(0)?)?)),
 ];
 
-/// The last rule that ended a ruleset of the exchange, else of the connection.
+/// Returns the location of the last rule that ended a ruleset, for the exchange or else for its
+/// connection.
 fn last_rule(exchange: &Exchange) -> Option<&Place> {
     exchange.last_rule.as_ref().or(exchange.session.last_rule.as_ref())
 }
 
-/// A value of the PROXY header.
+/// Compiles a fetch for a TLV of the PROXY protocol header.
 fn value_of(kind: u8) -> Built {
     plain(move |exchange| exchange.session.proxied.as_ref()?.tlv(kind).map(Sample::str))
 }
 
-/// The type of a value, by number or by HAProxy's name for it.
+/// Parses a TLV type given as a number or by HAProxy's name for it.
 fn kind(text: &str) -> Result<u8, String> {
     let number = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
         Some(digits) => u8::from_str_radix(digits, 16).ok(),

@@ -1,4 +1,4 @@
-//! Values known at load (manual 7.3.1).
+//! Fetches for constants and process-wide values (HAProxy manual 7.3.1).
 
 use super::{Row, constant, fetch, never, plain};
 use crate::process;
@@ -65,7 +65,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("uptime", Type::Int, Nothing, |_, _| plain(|_| Some(Sample::int(process::uptime_millis())))),
 ];
 
-/// The bytes of pairs of hexadecimal digits.
+/// Decodes pairs of hexadecimal digits into bytes.
 pub(crate) fn unhex(text: &[u8]) -> Option<Vec<u8>> {
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());
     let (pairs, rest) = text.as_chunks::<2>();

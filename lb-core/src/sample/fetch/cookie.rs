@@ -1,4 +1,4 @@
-//! Cookies (manual 7.3.6: `req.cook`, `res.cook`).
+//! Cookie fetches such as `req.cook` and `res.cook` (HAProxy manual 7.3.6).
 
 use super::header::{Side, side_at};
 use super::{Args, Built, Fetch, Row, fetch, with};
@@ -13,7 +13,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("req.cook", Type::Str, Request, |args, _| values(args, Side::Request, text)),
     fetch("res.cook", Type::Str, Response, |args, _| values(args, Side::Response, text)),
     fetch("scook", Type::Str, Response, |args, _| values(args, Side::Response, text)),
-    // An old name that reads whichever message is at hand.
+    // Legacy name that reads the request or the response, depending on the ruleset.
     fetch("cookie", Type::Str, Message, |args, _| values(args, side_at(args.place), text)),
     fetch("set-cookie", Type::Str, Response, |args, _| values(args, Side::Response, text)),
     fetch("cook_val", Type::Int, Request, |args, _| values(args, Side::Request, integer)),
@@ -37,7 +37,7 @@ fn integer(value: &[u8]) -> Sample<'_> {
 }
 
 struct Values {
-    /// None: every cookie.
+    /// Cookie name to match; `None` matches every cookie.
     name: Option<Box<[u8]>>,
     side: Side,
     convert: for<'a> fn(&'a [u8]) -> Sample<'a>,
@@ -50,7 +50,7 @@ impl Values {
     }
 
     fn matching<'a>(&'a self, exchange: &'a Exchange) -> impl Iterator<Item = &'a [u8]> {
-        // As in HAProxy a header that has no more than the name and its `=` is passed over.
+        // Like HAProxy, skip a header that is no longer than the name and its `=`.
         let shortest = self.name.as_ref().map_or(0, |name| name.len()) + 2;
         cookies(self.side, exchange, shortest, usize::MAX)
             .filter(|(name, _)| self.name.as_deref().is_none_or(|wanted| wanted == *name))
@@ -91,7 +91,7 @@ fn names(args: &Args<'_>, side: Side) -> Built {
     let delimiter = args.text(0).and_then(|text| raw::bytes(text).first().copied()).unwrap_or(b',');
     with((side, delimiter), |(side, delimiter), exchange| {
         let mut out = Vec::new();
-        // Of each `Set-Cookie` the first.
+        // Only the first pair of a `Set-Cookie` header is a cookie.
         let most = if matches!(side, Side::Request) { usize::MAX } else { 1 };
         for (name, _) in cookies(*side, exchange, 0, most) {
             if !out.is_empty() {
@@ -103,8 +103,9 @@ fn names(args: &Args<'_>, side: Side) -> Built {
     })
 }
 
-/// Names and values of a message's cookies, at most `most` of each header of at least `shortest` bytes. Names with a `$` before them are
-/// none, but say something of those of a request (RFC 2965 3.3.4).
+/// Iterates over a message's cookie names and values, taking at most `most` per header and skipping
+/// headers under `shortest` bytes. Names that start with `$` are attributes (RFC 2965 3.3.4) and
+/// are skipped.
 fn cookies(
     side: Side,
     exchange: &Exchange,
@@ -119,8 +120,9 @@ fn cookies(
     lines.flat_map(move |line| pairs(line, attributes).filter(|(name, _)| !name.starts_with(b"$")).take(most))
 }
 
-/// The `name=value` pairs of a cookie header; what has no `=` is passed over. Quotes protect separators. With `attributes`
-/// only a comma ends a cookie, and what stands between is passed over.
+/// Iterates over the `name=value` pairs of a cookie header, skipping items without `=`. Separators
+/// inside quotes are ignored. With `attributes`, everything after a pair is skipped up to the next
+/// comma.
 fn pairs(line: &[u8], attributes: bool) -> impl Iterator<Item = (&[u8], &[u8])> {
     let mut rest = line;
     let mut within = false;

@@ -1,4 +1,5 @@
-//! What stick tables know of keys: of those that are tracked (`sc_*`), and of the client's address (`src_*`) (manual 7.3.3).
+//! Fetches that read stick table entries, by sticky counter (`sc_*`) or by source address (`src_*`)
+//! (HAProxy manual 7.3.3).
 
 use super::{Args, Built, Row, fetch, with};
 use crate::exchange::Exchange;
@@ -8,35 +9,35 @@ use crate::sample::{Sample, Type};
 use crate::table::{Data, Entry, Event, Table, key_sample, of_sample};
 use std::sync::Arc;
 
-/// The question that a fetch asks about a table's entry.
+/// Operation that a fetch or converter performs on a stick table entry.
 #[derive(Clone, Copy, Debug)]
 pub(in crate::sample) enum Ask {
-    /// A value.
+    /// Reads a stored value.
     Read(Data),
-    /// A number of bytes, by 1,024.
+    /// Reads a byte count, divided by 1,024.
     Kilobytes(Data),
-    /// A counter's value once it is one more; its rate moves as well.
+    /// Increments a counter and its rate, and yields the new value.
     Increment(Data, Data),
-    /// A counter's value before it is set to zero.
+    /// Resets a counter and yields its previous value.
     Clear(Data),
-    /// The connections of a key so far, with one more.
+    /// Counts a connection and yields the new connection count.
     Connect,
-    /// How many track it.
+    /// Reads the number of sticky counters that track the entry.
     Trackers,
 }
 
 impl Ask {
-    /// The key is to be there afterwards.
+    /// Returns whether the operation creates a missing entry.
     pub(in crate::sample) fn creates(self) -> bool {
         matches!(self, Self::Increment(..) | Self::Clear(_) | Self::Connect)
     }
 
-    /// The answer, of an array for the element `index`; none: the table does not store that. An entry that is not there
-    /// has counted nothing.
+    /// Performs the operation, on element `index` for an array. Returns `None` if the table does
+    /// not store the data type, and 0 if there is no entry.
     pub(in crate::sample) fn of(self, table: &Table, entry: Option<&Arc<Entry>>, index: u32) -> Option<i64> {
         let value = match (self, entry) {
             (_, None) => 0,
-            // The id is signed.
+            // `server_id` is a signed 32-bit value.
             (Self::Read(Data::ServerId), Some(entry)) => {
                 return Some(i64::from(table.read(entry, Data::ServerId, index)? as i32));
             }
@@ -61,7 +62,7 @@ impl Ask {
     }
 }
 
-/// Rows `sc_NAME`, `sc0_NAME` to `sc2_NAME`, and `src_NAME`.
+/// Defines the fetches `sc_NAME`, `sc0_NAME` to `sc2_NAME`, and `src_NAME`.
 macro_rules! rows {
     ($($name:literal $ask:expr),+ $(,)?) => {
         &[$(
@@ -74,7 +75,7 @@ macro_rules! rows {
     };
 }
 
-/// Rows of arrays, whose first argument is the element: `sc_NAME`, `src_NAME`.
+/// Defines the array fetches `sc_NAME` and `src_NAME`, whose first argument is the element index.
 macro_rules! arrays {
     ($($name:literal $ask:expr),+ $(,)?) => {
         &[$(
@@ -122,7 +123,7 @@ pub(super) const ARRAYS: &[Row] = arrays![
 ];
 
 pub(super) const OTHERS: &[Row] = &[
-    // HAProxy has it for this counter alone.
+    // HAProxy has this fetch only for sticky counter 1.
     fetch("sc1_clr_gpc", Type::Int, Nothing, |args, context| {
         tracked(args, context, (1, element(args)?, 1), Ask::Clear(Data::Gpc))
     }),
@@ -160,20 +161,20 @@ pub(super) const OTHERS: &[Row] = &[
     }),
 ];
 
-/// A number from 0 on.
+/// Parses a non-negative integer argument.
 fn number(args: &Args<'_>, index: usize) -> Result<usize, String> {
     let number = args.int(index)?.ok_or_else(|| format!("missing argument {}", index + 1))?;
     usize::try_from(number).map_err(|_| format!("'{number}' is no number of a counter"))
 }
 
-/// The element that the first argument asks for.
+/// Parses the array index in the first argument.
 pub(in crate::sample) fn element(args: &Args<'_>) -> Result<u32, String> {
     let index = number(args, 0)?;
-    // Beyond the end of any array there is nothing.
+    // Saturate: an oversized index is out of range for every array anyway.
     Ok(u32::try_from(index).unwrap_or(u32::MAX))
 }
 
-/// The table that an argument names.
+/// Returns the table named by an optional argument.
 pub(in crate::sample) fn table(
     args: &Args<'_>,
     index: usize,
@@ -189,13 +190,14 @@ pub(in crate::sample) fn table(
     }
 }
 
-/// `sc_NAME([element,]counter[,table])`: the counter is the argument `at`.
+/// Compiles `sc_NAME([element,]counter[,table])`. `at` is the position of the counter argument.
 fn counter(args: &Args<'_>, context: &mut Context<'_>, at: usize, ask: Ask) -> Built {
     let index = if at == 0 { 0 } else { element(args)? };
     tracked(args, context, (number(args, at)?, index, at + 1), ask)
 }
 
-/// An answer about what a counter tracks, or about the same key in a table that the argument `named` names.
+/// Compiles a fetch on the entry that a sticky counter tracks, or on the same key in the table
+/// given by argument `named`.
 fn tracked(
     args: &Args<'_>,
     context: &mut Context<'_>,
@@ -216,12 +218,12 @@ fn tracked(
     })
 }
 
-/// The tables have keys of the same type and length.
+/// Returns whether two tables have the same key type and length.
 fn alike(one: &Table, other: &Table) -> bool {
     (one.spec.key, one.spec.length) == (other.spec.key, other.spec.length)
 }
 
-/// An answer about the client's address.
+/// Compiles a fetch on the entry for the client's source address.
 fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) -> Built {
     let index = if is_array { element(args)? } else { 0 };
     let named = table(args, usize::from(is_array), context)?;
@@ -234,7 +236,7 @@ fn source(args: &Args<'_>, context: &mut Context<'_>, is_array: bool, ask: Ask) 
     })
 }
 
-/// A number of a whole table: the one that the argument names, else the section's own.
+/// Compiles a fetch for a statistic of a whole table: the named one, or else the section's own.
 fn of_table(args: &Args<'_>, context: &mut Context<'_>, number: fn(&Table) -> i64) -> Built {
     let own = context.proxy.and_then(|proxy| context.tables.get(&proxy.name));
     let table = table(args, 0, context)?.or(own).ok_or("unable to find the section's own table")?;

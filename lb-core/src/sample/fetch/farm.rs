@@ -1,7 +1,7 @@
-//! Numbers of named backends, frontends and servers (manual 7.3.2).
+//! Fetches for the state of named backends, frontends and servers (HAProxy manual 7.3.2).
 //!
-//! What an argument names may be compiled later than the expression, so it is looked up by name in the plan's
-//! directory when the expression runs: such expressions are rare and never run for each byte.
+//! The named object may be compiled after the expression, so it is resolved through the plan's
+//! directory on each evaluation. Such expressions are rare and never run per byte.
 
 use super::{Args, Built, Row, fetch, with};
 use crate::clock;
@@ -31,7 +31,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
     fetch("avg_queue", Type::Int, Nothing, |args, context| {
         backend(args, context, |backend| match usable(backend) {
-            // Without servers every one that waits counts tenfold, as HAProxy has it.
+            // With no usable server, each queued request counts tenfold, as in HAProxy.
             0 => i64::from(waiting(backend)) * 10,
             servers => i64::from(waiting(backend).div_ceil(servers)),
         })
@@ -71,7 +71,7 @@ pub(super) const ROWS: &[Row] = &[
     }),
     fetch("srv_weight", Type::Int, Nothing, |args, context| {
         server(args, context, |server| {
-            // Less than its own while it warms up.
+            // The effective weight is reduced during `slowstart`.
             Sample::int((server.weight.load(Relaxed) * server.warmth()).div_ceil(STEPS))
         })
     }),
@@ -86,7 +86,7 @@ fn rate(value: u64) -> i64 {
     i64::try_from(value).unwrap_or(i64::MAX)
 }
 
-/// Servers that would be used: the active ones, else the backup ones.
+/// Counts the servers available for load balancing: the active ones, or else the backups.
 pub(in crate::sample) fn usable(backend: &Backend) -> u32 {
     let all = backend.servers.load();
     let count = |backup: bool| {
@@ -95,7 +95,7 @@ pub(in crate::sample) fn usable(backend: &Backend) -> u32 {
     };
     match (count(false), count(true)) {
         (0, 0) => 0,
-        // Without `option allbackups` only the first is used.
+        // Without `option allbackups`, only the first backup server is used.
         (0, backups) => {
             if backend.options.allbackups {
                 backups
@@ -107,13 +107,14 @@ pub(in crate::sample) fn usable(backend: &Backend) -> u32 {
     }
 }
 
-/// Requests that wait in the backend's queue and in its servers'.
+/// Counts the requests queued on the backend and on its servers.
 fn waiting(backend: &Backend) -> u32 {
     let servers: u32 = backend.servers.load().iter().map(|server| server.queued.load(Relaxed)).sum();
     backend.stats.queued.load(Relaxed).saturating_add(servers)
 }
 
-/// Free places on servers and in their queues; -1 where one of them has no limit.
+/// Counts the free connection and queue slots of all usable servers. Returns -1 if any is
+/// unlimited.
 fn slots(backend: &Backend) -> i64 {
     let mut free = 0;
     for server in backend.servers.load().iter().filter(|server| server.usable()) {
@@ -127,7 +128,8 @@ fn slots(backend: &Backend) -> i64 {
     free
 }
 
-/// Free places on the servers that would be used; -1 where one of them has no limit.
+/// Counts the free connection slots of the servers available for load balancing. Returns -1 if any
+/// is unlimited.
 fn free(backend: &Backend) -> i64 {
     let active = backend.servers.load().iter().any(|server| server.usable() && !server.config.backup);
     let mut free = 0;
@@ -139,7 +141,7 @@ fn free(backend: &Backend) -> i64 {
             Some(places) => free += places,
             None => return -1,
         }
-        // Without `option allbackups` only the first is used.
+        // Without `option allbackups`, only the first backup server is used.
         if server.config.backup && !backend.options.allbackups {
             break;
         }
@@ -147,7 +149,7 @@ fn free(backend: &Backend) -> i64 {
     free
 }
 
-/// Free places on a server; none: it has no limit.
+/// Returns a server's free connection slots, or `None` if it has no `maxconn`.
 fn free_places(server: &Server) -> Option<i64> {
     match server.maxconn.load(Relaxed) {
         0 => None,
@@ -155,7 +157,7 @@ fn free_places(server: &Server) -> Option<i64> {
     }
 }
 
-/// The proxy that an argument names, else the section's own.
+/// Returns the proxy name given as the argument, or else that of the current section.
 fn name(
     args: &Args<'_>,
     context: &Context<'_>,
@@ -185,7 +187,7 @@ fn frontend(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Frontend) -> i
     })
 }
 
-/// `[backend/]server`.
+/// Compiles a fetch whose argument is `[backend/]server`.
 fn server(args: &Args<'_>, context: &mut Context<'_>, read: fn(&Server) -> Sample<'static>) -> Built {
     let text = args.required(0)?;
     let own = || context.proxy.map(|proxy| proxy.name.as_str()).unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Header fields of the message at hand (manual 7.3.6, 7.3.7).
+//! Fetches for request and response headers (HAProxy manual 7.3.6, 7.3.7).
 
 use super::{Args, Built, Fetch, Row, fetch, never, pick, with};
 use crate::exchange::Exchange;
@@ -32,7 +32,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("res.fhdr_cnt", Type::Int, Response, |args, _| count(args, Side::Response, Split::Lines)),
     fetch("req.hdr_names", Type::Str, Request, |args, _| names(args, Side::Request)),
     fetch("res.hdr_names", Type::Str, Response, |args, _| names(args, Side::Response)),
-    // Older names of those of the response.
+    // Legacy names of the response header fetches.
     fetch("shdr", Type::Str, Response, |args, _| values(args, Side::Response, Split::Elements, text)),
     fetch("shdr_val", Type::Int, Response, |args, _| values(args, Side::Response, Split::Elements, integer)),
     fetch("shdr_ip", Type::Ip, Response, |args, _| values(args, Side::Response, Split::Elements, address)),
@@ -41,7 +41,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("res.hdrs", Type::Str, Response, |_, _| block(Side::Response)),
 ];
 
-/// Which message's headers.
+/// The message whose headers a fetch reads.
 #[derive(Clone, Copy)]
 pub(super) enum Side {
     Request,
@@ -61,7 +61,7 @@ fn side(args: &Args<'_>) -> Side {
     side_at(args.place)
 }
 
-/// The message at hand.
+/// Returns the message that an unprefixed fetch such as `hdr` reads at this place.
 pub(super) fn side_at(place: Place) -> Side {
     if place.is_response() { Side::Response } else { Side::Request }
 }
@@ -84,7 +84,8 @@ fn integer(value: &[u8]) -> Option<Sample<'_>> {
     Some(Sample::Int(parse_int(value)))
 }
 
-/// An address as proxies write it: IPv4 with or without a port, IPv6 with or without brackets.
+/// Parses an address as proxies write it: IPv4 with an optional port, or IPv6 with optional
+/// brackets.
 fn address(value: &[u8]) -> Option<Sample<'_>> {
     if let Some((ip, rest)) = ipv4_at_start(value) {
         let port = |port: &[u8]| {
@@ -101,7 +102,7 @@ struct Values {
     key: Option<HeaderKey>,
     side: Side,
     split: Split,
-    /// 0: all when tested, the last when read.
+    /// Occurrence to select. With 0, ACLs test all occurrences and expressions yield the last.
     occurrence: i64,
     convert: Convert,
 }
@@ -109,7 +110,7 @@ struct Values {
 fn values(args: &Args<'_>, side: Side, split: Split, convert: Convert) -> Built {
     let occurrence = args.int(1)?.unwrap_or(0);
     let key = args.header(0);
-    // Among all headers one is found by its number only.
+    // Without a header name, an occurrence number is required.
     if key.is_none() && occurrence == 0 {
         return Ok(never());
     }
@@ -138,7 +139,8 @@ fn either<'a>(
     some.into_iter().flatten().chain(other.into_iter().flatten())
 }
 
-/// The pieces of header lines: elements keep empty ones, as HAProxy counts them.
+/// Iterator over header lines or their list elements. Empty elements are kept, because HAProxy
+/// counts them.
 struct Pieces<'a, I> {
     lines: I,
     rest: Option<&'a [u8]>,
@@ -155,7 +157,7 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for Pieces<'a, I> {
             None => self.lines.next()?,
         };
         if matches!(self.split, Split::Lines) {
-            // One that a rule has set may have blanks around it.
+            // A value set by a rule may have surrounding whitespace.
             return Some(text.trim_ascii());
         }
         let end = element_end(text);
@@ -164,7 +166,8 @@ impl<'a, I: Iterator<Item = &'a [u8]>> Iterator for Pieces<'a, I> {
     }
 }
 
-/// Where the first element ends: at a comma outside quotes, or at the end.
+/// Returns the end of the first list element: the first comma outside quotes, or the end of the
+/// text.
 pub(super) fn element_end(text: &[u8]) -> usize {
     if memchr(b'"', text).is_none() {
         return memchr(b',', text).unwrap_or(text.len());
@@ -202,17 +205,17 @@ impl Fetch for Values {
     }
 }
 
-/// An address in a header of the request (`usesrc hdr_ip(NAME,OCCURRENCE)`).
+/// Reads an address from a request header, for `usesrc hdr_ip(NAME,OCCURRENCE)`.
 pub struct HeaderAddress(Values);
 
 impl HeaderAddress {
-    /// The element that is counted from the first, which is 1, or from the last, which is -1; 0: none.
+    /// Selects an occurrence of a header: 1 is the first, -1 the last, and 0 selects none.
     pub fn new(name: &str, occurrence: i64) -> Self {
         let key = Some(HeaderKey::new(&raw::bytes(name)));
         Self(Values { key, side: Side::Request, split: Split::Elements, occurrence, convert: address })
     }
 
-    /// The address in an exchange's request.
+    /// Returns the address found in the exchange's request.
     pub fn of(&self, exchange: &Exchange) -> Option<IpAddr> {
         match self.0.eval(exchange).filter(|_| self.0.occurrence != 0)? {
             Sample::Ip(ip) => Some(ip),

@@ -1,4 +1,5 @@
-//! What a TLS hello says, looked at in clear text (manual 7.3.5 "req.ssl_*", RFC 8446 4.1.2).
+//! The `req.ssl_*` fetches, which inspect a TLS hello without terminating TLS (HAProxy manual
+//! 7.3.5; RFC 8446 4.1.2).
 
 use super::payload::peeked;
 use super::{Built, Row, fetch, plain};
@@ -41,11 +42,11 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// `supported_groups` (RFC 8446 4.2.7).
+/// Type of the `supported_groups` extension (RFC 8446 4.2.7).
 const GROUPS: u16 = 10;
-/// `signature_algorithms` (RFC 8446 4.2.3).
+/// Type of the `signature_algorithms` extension (RFC 8446 4.2.3).
 const SIGNATURES: u16 = 13;
-/// `SessionTicket` (RFC 5077 3.2).
+/// Type of the `SessionTicket` extension (RFC 5077 3.2).
 const SESSION_TICKET: u16 = 35;
 
 fn hello_type(response: bool) -> Built {
@@ -78,7 +79,7 @@ fn name() -> Built {
     plain(|exchange| client_hello(exchange)?.server_name().map(Sample::str))
 }
 
-/// An extension that is a list behind a length of two bytes.
+/// Compiles a fetch for an extension that consists of a list with a two-byte length prefix.
 fn list(kind: u16) -> Built {
     plain(move |exchange| {
         let list = client_hello(exchange)?.extension(kind)?;

@@ -1,4 +1,5 @@
-//! What the kernel knows of a client's connection (manual 7.3.3 "fc_rtt" and its like).
+//! Fetches for the kernel's `TCP_INFO` of the client connection, such as `fc_rtt` (HAProxy manual
+//! 7.3.3).
 
 use super::{Args, Built, Row, fetch, with};
 use crate::exchange::Exchange;
@@ -19,7 +20,7 @@ pub(super) const ROWS: &[Row] = &[
 
 type Field = fn(&libc::tcp_info) -> u32;
 
-/// The fetch is one of these.
+/// Returns whether the named fetch needs `TCP_INFO`.
 pub(crate) fn asks_kernel(name: &str) -> bool {
     ROWS.iter().any(|row| row.name == name)
 }
@@ -28,7 +29,7 @@ fn info(exchange: &Exchange) -> Option<libc::tcp_info> {
     sys::tcp_info(&*exchange.session.socket.upgrade()?).ok()
 }
 
-/// A time, in milliseconds unless microseconds are asked for.
+/// Compiles a time fetch, in milliseconds unless the argument is `us`.
 fn time(args: &Args<'_>, field: Field) -> Built {
     let divisor = match args.text(0) {
         None | Some("" | "ms") => 1000,

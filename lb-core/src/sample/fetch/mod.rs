@@ -1,4 +1,5 @@
-//! Sample fetches by what they read: one row and one behaviour each (manual 7.3).
+//! Sample fetches (HAProxy manual 7.3). Each submodule lists a family of fetches in a table and
+//! implements them.
 
 mod address;
 mod args;
@@ -45,36 +46,37 @@ use crate::plan::Context;
 
 /// A compiled fetch.
 pub trait Fetch: Send + Sync {
-    /// The value now; none when there is none.
+    /// Evaluates the fetch. Returns `None` if it has no value.
     fn eval<'a>(&'a self, exchange: &'a Exchange) -> Option<Sample<'a>>;
 
-    /// Offers every occurrence in turn until `test` holds for one; `None` when there was none to offer.
+    /// Calls `test` on each occurrence until it returns true. Returns `None` if there is no
+    /// occurrence.
     fn any(&self, exchange: &Exchange, test: &mut dyn FnMut(Sample<'_>) -> bool) -> Option<bool> {
         self.eval(exchange).map(test)
     }
 
-    /// The groups of the user that it reads.
+    /// Returns the authenticated user's groups. Only `http_auth_group` has any.
     fn groups<'a>(&'a self, _: &Exchange) -> &'a [String] {
         &[]
     }
 }
 
-/// What building a fetch gives; the error says what is wrong with the arguments.
+/// Result of compiling a fetch. The error describes the invalid argument.
 pub type Built = Result<Box<dyn Fetch>, String>;
 
-/// A fetch that has a behaviour.
+/// Definition of an implemented sample fetch.
 pub struct Row {
-    /// The canonical name.
+    /// Canonical fetch name.
     pub name: &'static str,
-    /// The type of its values.
+    /// Type of the resulting sample.
     pub output: Type,
-    /// What it reads.
+    /// Data that the fetch needs.
     pub needs: Needs,
-    /// Builds it from its arguments.
+    /// Compiles the fetch from its arguments.
     pub build: fn(&Args<'_>, &mut Context<'_>) -> Built,
 }
 
-/// All rows, by family.
+/// All fetch definitions, grouped by family.
 const FAMILIES: &[&[Row]] = &[
     address::ROWS,
     auth::ROWS,
@@ -116,17 +118,17 @@ const FAMILIES: &[&[Row]] = &[
     variable::ROWS,
 ];
 
-/// Every fetch that has a behaviour.
+/// Iterates over all implemented fetches.
 pub fn rows() -> impl Iterator<Item = &'static Row> {
     FAMILIES.iter().copied().flatten()
 }
 
-/// The row of a name. Names are looked up at load only.
+/// Finds a fetch by name. The linear search only runs while loading the configuration.
 pub fn row(name: &str) -> Option<&'static Row> {
     rows().find(|row| row.name == name)
 }
 
-/// Shorthand for a row.
+/// Creates a fetch definition.
 const fn fetch(
     name: &'static str,
     output: Type,
@@ -152,7 +154,7 @@ where
     }
 }
 
-/// A fetch without arguments.
+/// Creates a fetch that takes no arguments.
 fn plain<F>(eval: F) -> Built
 where
     F: for<'a> Fn(&'a Exchange) -> Option<Sample<'a>> + Send + Sync + 'static,
@@ -170,7 +172,7 @@ where
     Ok(Box::new(Plain(eval)))
 }
 
-/// A fetch with prepared arguments.
+/// Creates a fetch from precompiled arguments and an evaluation function.
 fn with<T, F>(data: T, eval: F) -> Built
 where
     T: Send + Sync + 'static,
@@ -179,12 +181,12 @@ where
     Ok(Box::new(With { data, eval }))
 }
 
-/// A value known at load.
+/// Creates a fetch that yields a constant.
 fn constant(value: Sample<'static>) -> Built {
     with(value, |value, _| Some(value.borrow()))
 }
 
-/// A fetch that never has a value.
+/// Creates a fetch that never yields a value.
 pub(super) fn never() -> Box<dyn Fetch> {
     struct Never;
     impl Fetch for Never {
@@ -195,7 +197,8 @@ pub(super) fn never() -> Box<dyn Fetch> {
     Box::new(Never)
 }
 
-/// A fetch of an HTTP request in `mode tcp`: it has no value where the client's bytes are no HTTP.
+/// Wraps an HTTP request fetch for `mode tcp`, so that it yields no value if the client's data is
+/// not HTTP.
 pub(super) fn of_http(inner: Box<dyn Fetch>) -> Box<dyn Fetch> {
     struct OfHttp(Box<dyn Fetch>);
     fn is_http(exchange: &Exchange) -> bool {
@@ -217,13 +220,14 @@ pub(super) fn of_http(inner: Box<dyn Fetch>) -> Box<dyn Fetch> {
     Box::new(OfHttp(inner))
 }
 
-/// Which of several occurrences: from 1, or from -1 backwards.
+/// Selects an occurrence: positive numbers count from the first (1), negative ones from the last
+/// (-1).
 fn pick<'a>(occurrence: i64, values: impl Iterator<Item = &'a [u8]>) -> Option<&'a [u8]> {
     if let Ok(index @ 1..) = usize::try_from(occurrence) {
         let mut values = values;
         return values.nth(index - 1);
     }
-    // From the end: the last few are kept while passing over all.
+    // To count from the end, keep a sliding window of the last values.
     let back = usize::try_from(occurrence.unsigned_abs()).ok()?.max(1);
     let mut ring: smallvec::SmallVec<[&[u8]; 8]> = smallvec::SmallVec::new();
     for value in values {

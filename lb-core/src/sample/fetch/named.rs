@@ -1,4 +1,4 @@
-//! What ACLs say, as a value (manual 7.3.2 "acl").
+//! The `acl` fetch, which evaluates named ACLs to a boolean (HAProxy manual 7.3.2).
 
 use super::{Args, Built, Fetch, Row, fetch};
 use crate::acl::{Condition, Outcome};
@@ -19,16 +19,16 @@ impl Fetch for Named {
         match self.0.test(exchange) {
             Outcome::Holds => Some(Sample::Bool(true)),
             Outcome::Fails => Some(Sample::Bool(false)),
-            // HAProxy does not wait for more bytes here: there is no value.
+            // HAProxy does not wait for more data here, so an undecided ACL yields no value.
             Outcome::Open => None,
         }
     }
 }
 
-/// How many ACLs may name each other in a row: each takes some of the thread's stack.
+/// Maximum depth of nested `acl` fetches, which bounds stack usage.
 const DEEPEST: usize = 64;
 
-/// True where the ACLs that are named lead over no more than [`DEEPEST`] others.
+/// Returns whether the named ACLs nest at most [`DEEPEST`] levels deep.
 fn is_shallow(named: &[Arg], context: &Context<'_>) -> bool {
     let mut layer: HashSet<&str> = names(named).map(|(_, name)| name).collect();
     for _ in 0..DEEPEST {
@@ -42,7 +42,7 @@ fn is_shallow(named: &[Arg], context: &Context<'_>) -> bool {
     false
 }
 
-/// The names, and whether they stand behind a `!`.
+/// Iterates over the ACL names in the arguments, each with whether it is negated by `!`.
 fn names(args: &[Arg]) -> impl Iterator<Item = (bool, &str)> {
     args.iter().filter_map(|arg| match arg {
         Arg::Str(text) => Some(text.strip_prefix('!').map_or((false, text.as_str()), |name| (true, name))),
@@ -50,7 +50,7 @@ fn names(args: &[Arg]) -> impl Iterator<Item = (bool, &str)> {
     })
 }
 
-/// A condition of all the names, which must hold together.
+/// Compiles the fetch as a condition that requires all named ACLs to match.
 fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     if !is_shallow(args.list, context) {
         return Err(format!("its ACLs name each other more than {DEEPEST} deep"));
@@ -67,7 +67,8 @@ fn build(args: &Args<'_>, context: &mut Context<'_>) -> Built {
     let before = context.diagnostics.len();
     let compiled = Condition::compile(&condition, context, args.place);
     context.here = here;
-    // An ACL that cannot hold where the expression stands is false there, and HAProxy has no word about it.
+    // Drop warnings: an ACL that cannot match at this place is simply false, and HAProxy does not
+    // warn about it.
     let found = context.diagnostics.split_off(before.min(context.diagnostics.len()));
     let wrong = |finding: &Diagnostic| finding.severity == Severity::Alert;
     context.diagnostics.extend(found.into_iter().filter(wrong));
@@ -82,7 +83,7 @@ mod tests {
     use crate::testing::{exchange, frontend, http_frontend};
     use std::fmt::Write as _;
 
-    /// What haproxy 3.2.26 gave for the same section.
+    /// The expected results were recorded from HAProxy 3.2.26 with the same section.
     #[test]
     fn names_hold_together() {
         let frontend = http_frontend(

@@ -1,4 +1,4 @@
-//! Bytes that were received and not passed on (manual 7.3.5).
+//! Fetches for raw data that has been received but not yet forwarded (HAProxy manual 7.3.5).
 
 use super::{Args, Built, Row, fetch, plain, with};
 use crate::exchange::Exchange;
@@ -25,7 +25,8 @@ pub(super) const ROWS: &[Row] = &[
     fetch("res.payload_lv", Type::Bin, ResponseBytes, |args, _| counted(args, true)),
 ];
 
-/// The bytes of one side. Where there is a message instead of bytes there are none.
+/// Returns the request or response inspection buffer, or `None` if the exchange holds a parsed HTTP
+/// message instead.
 pub(super) fn peeked(exchange: &Exchange, response: bool) -> Option<(&Peeked, &Buffer)> {
     let peeked = exchange.peeked.as_deref()?;
     Some((peeked, if response { &peeked.response } else { &peeked.request }))
@@ -34,7 +35,8 @@ pub(super) fn peeked(exchange: &Exchange, response: bool) -> Option<(&Peeked, &B
 fn request_length(exchange: &Exchange) -> Option<Sample<'_>> {
     match &exchange.peeked {
         Some(peeked) => Some(length(peeked, &peeked.request)),
-        // HAProxy's own form of a message, as far as it has come: its body, and a mark at each end.
+        // Emulate the size of HAProxy's internal (HTX) message: the head, the body received so far
+        // and one marker after each.
         None => {
             let body = exchange.request_body.len() as u64;
             let end = u64::from(exchange.request.framing == Framing::Chunked && body > 0);
@@ -48,7 +50,7 @@ fn length(peeked: &Peeked, buffer: &Buffer) -> Sample<'static> {
     Sample::int(buffer.len())
 }
 
-/// `payload(OFFSET,LENGTH)`; a length of 0: to the end.
+/// Compiles `payload(OFFSET,LENGTH)`. A length of 0 extends to the end of the data.
 fn slice(args: &Args<'_>, response: bool) -> Built {
     let offset = number(args, 0)?;
     let length = number(args, 1)?;
@@ -62,7 +64,7 @@ fn slice(args: &Args<'_>, response: bool) -> Built {
     })
 }
 
-/// `payload_lv(OFFSET,SIZE[,OFFSET2])`: as many bytes as a number says that stands in front of them.
+/// Compiles `payload_lv(OFFSET,SIZE[,OFFSET2])`, which extracts a length-prefixed block.
 fn counted(args: &Args<'_>, response: bool) -> Built {
     let offset = number(args, 0)?;
     let size = number(args, 1)?;
@@ -91,7 +93,8 @@ fn counted(args: &Args<'_>, response: bool) -> Built {
     })
 }
 
-/// A part of the bytes, once it is there; never what no buffer could hold.
+/// Returns a byte range if it has arrived. Otherwise requests more data, unless the range could
+/// never fit in the buffer.
 fn take<'a>(peeked: &Peeked, buffer: &'a Buffer, offset: usize, length: usize) -> Option<Sample<'a>> {
     let end = offset.checked_add(length)?;
     match buffer.filled().get(offset..end) {

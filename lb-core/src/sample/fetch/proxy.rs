@@ -1,4 +1,4 @@
-//! The exchange's own backend and server (manual 7.3.3, 7.3.4).
+//! Fetches for the backend and server selected for the exchange (HAProxy manual 7.3.3, 7.3.4).
 
 use super::{Row, fetch, plain};
 use crate::exchange::Exchange;
@@ -74,14 +74,14 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// A timeout now in force.
+/// Compiles a fetch for the timeout currently in effect, including `set-timeout` overrides.
 fn current(which: fn(&Exchange, &crate::proxy::Backend) -> Option<std::time::Duration>) -> super::Built {
     super::with(which, |which, exchange| {
         Some(Sample::int(which(exchange, exchange.backend.as_deref()?).map_or(0, millis)))
     })
 }
 
-/// A timeout of the backend; before one is chosen, of the section that runs the rules.
+/// Returns a timeout of the backend, or of the frontend if no backend has been selected yet.
 fn timeout(
     exchange: &Exchange,
     which: impl Fn(&haproxy_cfg_parser::model::Timeouts) -> Option<std::time::Duration>,

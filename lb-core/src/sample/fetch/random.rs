@@ -1,4 +1,4 @@
-//! Random values (manual 7.3.2).
+//! The `rand` and `uuid` fetches (HAProxy manual 7.3.2).
 
 use super::{Row, fetch, plain, with};
 use crate::sample::Needs::Nothing;
@@ -22,12 +22,12 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// A random UUID (RFC 9562 5.4).
+/// Generates a random version 4 UUID (RFC 9562 5.4).
 pub(crate) fn uuid4() -> String {
     uuid(fastrand::u128(..), 4)
 }
 
-/// A UUID that begins with the time in milliseconds (RFC 9562 5.7).
+/// Generates a version 7 UUID, which starts with a millisecond timestamp (RFC 9562 5.7).
 fn uuid7() -> String {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     uuid(now.as_millis() << 80 | fastrand::u128(..) >> 48, 7)

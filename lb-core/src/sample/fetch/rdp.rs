@@ -1,4 +1,5 @@
-//! RDP cookies (manual 7.3.5 "rdp_cookie"): how terminal servers are asked for.
+//! Fetches for RDP cookies, which route clients to terminal servers (HAProxy manual 7.3.5,
+//! `rdp_cookie`).
 
 use super::payload::peeked;
 use super::{Args, Built, Row, fetch, with};

@@ -1,4 +1,4 @@
-//! The request line and identity of a request (manual 7.3.6).
+//! Fetches for the request line and request IDs (HAProxy manual 7.3.6).
 
 use super::{Row, constant, fetch, plain};
 use crate::http::Version;
@@ -21,7 +21,8 @@ pub(super) const ROWS: &[Row] = &[
         plain(|exchange| crate::log::unique_id(exchange).map(Sample::str))
     }),
     fetch("txn.id32", Type::Int, Client, |_, _| plain(|exchange| Some(Sample::int(exchange.number)))),
-    // Holds once there is no more to wait for: an HTTP head is always complete.
+    // True once inspection has stopped waiting for data, which is always the case for a parsed HTTP
+    // head.
     fetch("wait_end", Type::Bool, Nothing, |_, _| {
         plain(|exchange| match &exchange.peeked {
             Some(peeked) if !peeked.last => {

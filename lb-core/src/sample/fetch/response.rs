@@ -1,4 +1,4 @@
-//! The status line of a response, and how an exchange went (manual 7.3.7).
+//! Fetches for the response status line and the outcome of an exchange (HAProxy manual 7.3.7).
 
 use super::{Row, fetch, plain};
 use crate::sample::Needs::{Client, End, ResponseHistory};

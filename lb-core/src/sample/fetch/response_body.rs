@@ -1,4 +1,4 @@
-//! The part of the response's body that rules have waited for (manual 7.3.6: `res.body`).
+//! Fetches for the buffered part of the response body, such as `res.body` (HAProxy manual 7.3.6).
 
 use super::{Row, fetch, plain};
 use crate::http::message::Framing;

@@ -1,4 +1,4 @@
-//! The connection to the server (manual 7.3.3 "bc_rtt" and its like).
+//! Fetches for the server connection, such as `bc_rtt` (HAProxy manual 7.3.3).
 
 use super::{Args, Built, Row, fetch, plain, with};
 use crate::exchange::{Exchange, ServerConnection};
@@ -25,7 +25,8 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// Why there is no connection to the server; the inner none: there is one; the outer: nothing is known of any.
+/// Returns the error of the server connection: `Some(None)` if it succeeded, and `None` if no
+/// outcome is known.
 fn fault(exchange: &Exchange) -> Option<Option<&'static Fault>> {
     match &exchange.server_connection.unopened {
         Some(unopened) => unopened.fault.map(Some),
@@ -33,7 +34,7 @@ fn fault(exchange: &Exchange) -> Option<Option<&'static Fault>> {
     }
 }
 
-/// A time, in milliseconds unless microseconds are asked for.
+/// Compiles a time fetch, in milliseconds unless the argument is `us`.
 fn time(args: &Args<'_>, field: fn(&ServerConnection) -> Option<u32>) -> Built {
     let divisor = match args.text(0) {
         None | Some("" | "ms") => 1000,

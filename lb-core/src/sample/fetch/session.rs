@@ -1,5 +1,8 @@
-//! What TLS sessions keep where an expression asks: secrets, random bytes, and the client's hello (manual 7.3.4
-//! "ssl_fc_client_random", "ssl_fc_cipherlist_bin", 3.2 "tune.ssl.capture-buffer-size", "tune.ssl.keylog").
+//! Fetches for TLS data that is only captured on demand: secrets, random values and the
+//! ClientHello.
+//!
+//! See HAProxy manual 7.3.4 (`ssl_fc_client_random`, `ssl_fc_cipherlist_bin`) and 3.2
+//! (`tune.ssl.capture-buffer-size`, `tune.ssl.keylog`).
 
 use super::tls::{client, server};
 use super::{Args, Built, Row, fetch, plain, with};
@@ -8,10 +11,10 @@ use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
 use crate::tls::{Facts, Hello, Told, hex};
 
-/// Finds a session.
+/// Function that selects the client or server TLS session of an exchange.
 type Session = fn(&Exchange) -> Option<&Facts>;
 
-/// Rows that both sides have, by the beginning of their names.
+/// Defines the fetches common to the client and server sides, under the given name prefix.
 macro_rules! session {
     ($prefix:literal, $needs:ident, $session:path) => {
         &[
@@ -87,7 +90,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("ssl_fc_supported_versions_bin", Type::Bin, Client, |args, _| list(args, |hello| &hello.versions)),
 ];
 
-/// The hello of the client's session, where it was kept.
+/// Returns the ClientHello of the client's session, if it was captured.
 fn hello(exchange: &Exchange) -> Option<&Hello> {
     client(exchange)?.told.as_ref()?.hello.as_ref()
 }
@@ -99,7 +102,7 @@ fn bytes(session: Session, of: fn(&Told) -> &Vec<u8>) -> Built {
     })
 }
 
-/// A secret by the name that key logs give it.
+/// Compiles a fetch for the TLS secret with this key log label.
 fn secret(session: Session, name: &'static str) -> Built {
     plain(move |exchange| {
         let secrets = &session(exchange)?.told.as_ref()?.secrets;
@@ -108,14 +111,15 @@ fn secret(session: Session, name: &'static str) -> Built {
     })
 }
 
-/// A list of numbers of two bytes each; the argument 1 leaves out those that mean nothing.
+/// Compiles a fetch for a list of 16-bit values in the ClientHello. An argument of 1 removes GREASE
+/// values.
 fn list(args: &Args<'_>, of: fn(&Hello) -> &Vec<u8>) -> Built {
     with(args.int(0)? == Some(1), move |strict, exchange| {
         Some(Sample::Bin(without_grease(of(hello(exchange)?), *strict).into()))
     })
 }
 
-/// Without numbers that clients send only so that nobody relies on their absence (RFC 8701 2).
+/// Copies a list of 16-bit values, removing GREASE values (RFC 8701 2) if `strict` is set.
 fn without_grease(list: &[u8], strict: bool) -> Vec<u8> {
     let is_grease = |two: &&[u8]| matches!(two, [high, low] if high == low && high & 0x0f == 0x0a);
     list.chunks(2).filter(|two| !(strict && is_grease(two))).flatten().copied().collect()

@@ -1,5 +1,5 @@
-//! Streams of HTTP/2 connections, and what was odd about them (manual 7.3.3 "fc_glitches" and its like). A connection of HTTP/1
-//! is its only stream.
+//! Fetches for the stream counts and protocol glitches of HTTP/2 connections, such as `fc_glitches`
+//! (HAProxy manual 7.3.3). An HTTP/1 connection counts as one stream.
 
 use super::{Built, Row, fetch, plain};
 use crate::exchange::Exchange;
@@ -22,7 +22,7 @@ pub(super) const ROWS: &[Row] = &[
 
 type Number = fn(&Connection) -> u32;
 
-/// A number of a connection; of one that carries no HTTP/2 it is `plain`.
+/// Reads a statistic of an HTTP/2 connection, or returns `plain` for other protocols.
 fn number(shared: Option<&Shared>, number: Number, plain: Option<i64>) -> Option<Sample<'static>> {
     shared.map_or(plain, |shared| Some(number(&shared.lock()).into())).map(Sample::Int)
 }

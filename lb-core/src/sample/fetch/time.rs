@@ -1,4 +1,4 @@
-//! Dates, and the times between them (manual 7.3.2, 8.4).
+//! Fetches for dates and timers (HAProxy manual 7.3.2, 8.4).
 
 use super::{Args, Built, Row, fetch, plain, with};
 use crate::exchange::Exchange;
@@ -21,7 +21,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("request_date", Type::Int, RequestHistory, |args, _| {
         moment(args, |exchange| exchange.times.began_at + exchange.times.idle)
     }),
-    // No connection has a handshake yet: PROXY headers and TLS would.
+    // Always 0: the time spent on the PROXY header and TLS handshake is not measured.
     fetch("fc.timer.handshake", Type::Int, Client, |_, _| super::constant(Sample::Int(0))),
     fetch("fc.timer.total", Type::Int, Client, |_, _| {
         plain(|exchange| Some(Sample::int(exchange.session.accepted.elapsed().as_millis())))
@@ -39,7 +39,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("txn.timer.user", Type::Int, RequestHistory, |_, _| timer(|timers| timers.idle + timers.active)),
 ];
 
-/// Microseconds in the unit that an argument names.
+/// Parses a time unit argument and returns its length in microseconds.
 fn unit(args: &Args<'_>, index: usize) -> Result<i64, String> {
     match args.text(index) {
         None | Some("" | "s") => Ok(1_000_000),
@@ -49,12 +49,12 @@ fn unit(args: &Args<'_>, index: usize) -> Result<i64, String> {
     }
 }
 
-/// A moment of the exchange by the wall clock.
+/// Compiles a fetch for the wall-clock time of an event in the exchange.
 fn moment(args: &Args<'_>, read: fn(&Exchange) -> SystemTime) -> Built {
     with((unit(args, 0)?, read), |(unit, read), exchange| Some(Sample::Int(micros(read(exchange)) / unit)))
 }
 
-/// A timer as logs print it, up to now.
+/// Compiles a fetch for a log timer, measured up to the time of evaluation.
 fn timer(read: fn(&Timers) -> i64) -> Built {
     with(read, |read, exchange| Some(Sample::Int(read(&Timers::new(&exchange.times, Instant::now())))))
 }

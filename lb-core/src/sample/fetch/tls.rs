@@ -1,4 +1,4 @@
-//! TLS sessions of the client's connection and of the server's (manual 7.3.4 "ssl_fc", "ssl_bc").
+//! Fetches for the client (`ssl_fc*`) and server (`ssl_bc*`) TLS sessions (HAProxy manual 7.3.4).
 
 use super::{Built, Row, fetch, plain};
 use crate::exchange::Exchange;
@@ -6,10 +6,10 @@ use crate::sample::Needs::{Client, Server};
 use crate::sample::{Sample, Type};
 use crate::tls::{Facts, LibraryError};
 
-/// Finds a session.
+/// Function that selects the client or server TLS session of an exchange.
 type Session = fn(&Exchange) -> Option<&Facts>;
 
-/// Rows that both sides have, by the beginning of their names.
+/// Defines the fetches common to the client and server sides, under the given name prefix.
 macro_rules! session {
     ($prefix:literal, $needs:ident, $session:path) => {
         &[
@@ -62,7 +62,7 @@ pub(super) const ROWS: &[Row] = &[
     fetch("ssl_fc_early_rcvd", Type::Bool, Client, |_, _| {
         plain(|exchange| Some(Sample::Bool(client(exchange)?.early)))
     }),
-    // Rules run once the handshake is over, and then nothing is early any more.
+    // Always false: rules run after the handshake, when early data can no longer be a replay.
     fetch("ssl_fc_has_early", Type::Bool, Client, |_, _| {
         plain(|exchange| client(exchange).map(|_| Sample::Bool(false)))
     }),
@@ -85,7 +85,8 @@ pub(super) const ROWS: &[Row] = &[
     }),
 ];
 
-/// The error of the library that ended the handshake with the server; the outer none: there was no handshake.
+/// Returns the TLS library error of the handshake with the server: `Some(None)` if there was no
+/// error, and `None` if there was no handshake.
 fn server_error(exchange: &Exchange) -> Option<Option<&LibraryError>> {
     match &exchange.server_connection.unopened {
         Some(unopened) => unopened.tls.as_ref().map(Option::as_ref),
@@ -93,12 +94,12 @@ fn server_error(exchange: &Exchange) -> Option<Option<&LibraryError>> {
     }
 }
 
-/// The session of the client's connection.
+/// Returns the TLS session of the client connection.
 pub(super) fn client(exchange: &Exchange) -> Option<&Facts> {
     exchange.session.tls.as_deref()
 }
 
-/// The session of the server's connection.
+/// Returns the TLS session of the server connection.
 pub(super) fn server(exchange: &Exchange) -> Option<&Facts> {
     exchange.server_connection.tls.as_deref()
 }

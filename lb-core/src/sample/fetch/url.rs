@@ -1,4 +1,5 @@
-//! The request's target (manual 7.3.6: `path`, `url`, `base`, `url_param`).
+//! Fetches for the request target, such as `path`, `url`, `base` and `url_param` (HAProxy manual
+//! 7.3.6).
 
 use super::{Built, Fetch, Row, fetch, plain};
 use crate::exchange::Exchange;
@@ -48,13 +49,13 @@ fn some(bytes: &[u8]) -> Option<&[u8]> {
 
 fn path(exchange: &Exchange) -> Option<&[u8]> {
     match exchange.request.path() {
-        // A query alone is a path of no length.
+        // A target with only a query has an empty path, not a missing one.
         b"" => some(exchange.request.path_and_query()).map(|_| &b""[..]),
         path => Some(path),
     }
 }
 
-/// The first `Host` header followed by the path.
+/// Returns the first `Host` header concatenated with the path.
 fn base<'a>(exchange: &'a Exchange, path: Option<&'a [u8]>) -> Option<Cow<'a, [u8]>> {
     let path = path.filter(|path| path.first() == Some(&b'/'));
     match exchange.request.headers.first_of(crate::http::HeaderId::Host) {
@@ -71,7 +72,7 @@ fn url32(exchange: &Exchange) -> Option<u32> {
     base(exchange, some(exchange.request.path_and_query())).map(|base| hash::avalanche(hash::sdbm(&base)))
 }
 
-/// The hash in network order, then the client's address.
+/// Returns the hash in network byte order, followed by the client's address.
 fn with_source(hash: u32, exchange: &Exchange) -> Option<Vec<u8>> {
     let mut out = hash.to_be_bytes().to_vec();
     match exchange.src()?.ip().to_canonical() {
@@ -81,7 +82,7 @@ fn with_source(hash: u32, exchange: &Exchange) -> Option<Vec<u8>> {
     Some(out)
 }
 
-/// Address and port of an absolute target of HTTP whose host is an IPv4 address.
+/// Returns the address and port of an absolute HTTP(S) target whose host is an IPv4 address.
 fn url_address(exchange: &Exchange) -> Option<(IpAddr, i64)> {
     let target = exchange.request.target();
     let colon = memchr::memchr(b':', target)?;
@@ -101,9 +102,9 @@ fn url_address(exchange: &Exchange) -> Option<(IpAddr, i64)> {
 }
 
 struct Param {
-    /// None: any parameter.
+    /// Parameter name to match; `None` matches any parameter.
     name: Option<Box<[u8]>>,
-    /// What separates the path from the parameters.
+    /// Character that separates the path from the parameters.
     delimiter: u8,
     ignore_case: bool,
     integer: bool,
@@ -158,7 +159,7 @@ impl Fetch for Param {
     }
 }
 
-/// The `name=value` pairs of a query or form; what has no `=` is passed over.
+/// Iterates over the `name=value` pairs of a query or form, skipping items without `=`.
 pub(super) fn params(text: &[u8], delimiter: u8) -> impl Iterator<Item = (&[u8], &[u8])> {
     text.split(move |byte| matches!(byte, b'&' | b';') || *byte == delimiter).filter_map(|pair| {
         let equals = memchr::memchr(b'=', pair)?;

@@ -1,4 +1,4 @@
-//! Variables (manual 2.8).
+//! The `var` fetch, which reads a variable (HAProxy manual 2.8).
 
 use super::{Row, fetch, with};
 use crate::sample::Needs::Nothing;

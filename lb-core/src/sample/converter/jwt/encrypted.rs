@@ -1,4 +1,5 @@
-//! Encrypted tokens in five parts (RFC 7516; the algorithms are those of RFC 7518, sections 4 and 5).
+//! Decryption of JWE tokens in five-part compact form (RFC 7516), with the algorithms of RFC 7518
+//! sections 4 and 5.
 
 use super::super::codec::BASE64_URL;
 use base64::Engine as _;
@@ -16,17 +17,17 @@ use openssl::sign::Signer;
 use openssl::symm::{Cipher, Crypter, Mode, decrypt, decrypt_aead};
 use serde_json::Value;
 
-/// What tokens are opened with.
+/// Symmetric or private key for decrypting tokens.
 pub(super) enum Opener {
     Secret(Vec<u8>),
     Private(PKey<Private>),
 }
 
-/// The longest secret that any algorithm uses, in bytes.
+/// Maximum length of a symmetric key in any algorithm, in bytes.
 const LONGEST: usize = 64;
 
 impl Opener {
-    /// From a JSON Web Key (RFC 7517): `oct`, `RSA` or `EC`.
+    /// Parses a JSON Web Key (RFC 7517) of type `oct`, `RSA` or `EC`.
     pub(super) fn from_jwk(text: &[u8]) -> Option<Self> {
         let jwk: Value = serde_json::from_slice(text).ok()?;
         let number = |name| BigNum::from_slice(&field(&jwk, name)?).ok();
@@ -51,13 +52,13 @@ impl Opener {
         }
     }
 
-    /// The content of a token; none: it is not one of these, or not for this key.
+    /// Decrypts a token. Returns `None` if it is malformed or was not encrypted for this key.
     pub(super) fn open(&self, token: &[u8]) -> Option<Vec<u8>> {
         let parts: Vec<&[u8]> = token.splitn(6, |byte| *byte == b'.').collect();
         let &[head, key, nonce, content, tag] = &parts[..] else { return None };
         let part = |text: &[u8]| BASE64_URL.decode(text).ok();
         let header: Value = serde_json::from_slice(&part(head)?).ok()?;
-        // Extensions that must be understood are not (RFC 7516 4.1.13), and content is not unpacked.
+        // Critical extensions (RFC 7516 4.1.13) and compressed content are unsupported.
         if header.get("crit").is_some() || header.get("zip").is_some() {
             return None;
         }
@@ -81,7 +82,7 @@ impl Opener {
         }
     }
 
-    /// The key of the content.
+    /// Recovers the content encryption key.
     fn unwrap(&self, wrapping: Wrapping, header: &Value, wrapped: &[u8]) -> Option<Vec<u8>> {
         let secret = || match self {
             Self::Secret(secret) if secret.len() <= LONGEST => Some(secret),
@@ -113,7 +114,8 @@ impl Opener {
                 (own.group().curve_name() == group.curve_name()).then_some(())?;
                 let theirs = EcKey::from_public_key(&group, &point).ok()?;
                 let shared = agree(key, &PKey::from_ec_key(theirs).ok()?).ok()?;
-                // Where the agreed key wraps another, `alg` gives its length; where it opens the content itself, `enc` does.
+                // The derived key's length comes from `alg` if it wraps the content key, and from
+                // `enc` if it is the content key.
                 let (name, length, wraps) = match length {
                     Some(length) => (header.get("alg")?.as_str()?, length, true),
                     None => {
@@ -129,18 +131,20 @@ impl Opener {
     }
 }
 
-/// How the key of the content travels.
+/// Key management algorithm (`alg`), which conveys the content encryption key.
 #[derive(Clone, Copy)]
 enum Wrapping {
-    /// `dir`: not at all.
+    /// `dir`: the shared secret is the content key.
     None,
-    /// `A128KW`: wrapped (RFC 3394), with a key of so many bytes.
+    /// AES key wrap (RFC 3394) such as `A128KW`, with the key length in bytes.
     Wrap(usize),
-    /// `A128GCMKW`.
+    /// AES-GCM key wrap such as `A128GCMKW`, with the key length in bytes.
     Gcm(usize),
-    /// `RSA-OAEP`. `RSA1_5` is left out: the way it fails tells too much (RFC 8725 3.2).
+    /// `RSA-OAEP`. `RSA1_5` is omitted because it is prone to padding oracle attacks (RFC 8725
+    /// 3.2).
     Oaep(MessageDigest),
-    /// `ECDH-ES`, with a key of so many bytes that unwraps the content's; none: the key is the content's.
+    /// `ECDH-ES`, with the length in bytes of the key-wrapping key; `None` for direct key
+    /// agreement.
     Agree(Option<usize>),
 }
 
@@ -166,10 +170,10 @@ impl Wrapping {
     }
 }
 
-/// How the content is encrypted.
+/// Content encryption algorithm (`enc`).
 enum Sealing {
     Gcm(Cipher),
-    /// CBC, with a code of that digest beside it.
+    /// AES-CBC, authenticated by an HMAC with the given digest.
     Chained(Cipher, MessageDigest),
 }
 
@@ -203,7 +207,7 @@ fn gcm(length: usize) -> Option<Cipher> {
     }
 }
 
-/// A member in base64url.
+/// Decodes a base64url member of a JSON object.
 fn field(of: &Value, name: &str) -> Option<Vec<u8>> {
     BASE64_URL.decode(of.get(name)?.as_str()?).ok()
 }
@@ -225,7 +229,7 @@ fn unseal(
     fits.then(|| decrypt_aead(cipher, key, Some(nonce), vouched, content, tag).ok()).flatten()
 }
 
-/// A public key in JSON, with its curve.
+/// Parses the curve and public point of an EC JSON Web Key.
 fn point(jwk: &Value) -> Option<(EcGroup, EcPoint)> {
     let curve = match jwk.get("crv")?.as_str()? {
         "P-256" => Nid::X9_62_PRIME256V1,
@@ -235,7 +239,7 @@ fn point(jwk: &Value) -> Option<(EcGroup, EcPoint)> {
     };
     let number = |name| BigNum::from_slice(&field(jwk, name)?).ok();
     let group = EcGroup::from_curve_name(curve).ok()?;
-    // Points beside the curve, which would give the private key away, are refused here.
+    // Reject points that are not on the curve: an invalid-curve attack would leak the private key.
     let key = EcKey::from_public_key_affine_coordinates(&group, &*number("x")?, &*number("y")?).ok()?;
     let mut context = BigNumContext::new().ok()?;
     let point = key.public_key().to_owned(&group).ok()?;
@@ -248,7 +252,7 @@ fn agree(own: &PKey<Private>, theirs: &PKey<Public>) -> Result<Vec<u8>, ErrorSta
     deriver.derive_to_vec()
 }
 
-/// A key of so many bytes out of what two have agreed on (RFC 7518 4.6.2).
+/// Derives a key of `length` bytes from the ECDH shared secret with Concat KDF (RFC 7518 4.6.2).
 fn derive(shared: &[u8], name: &str, header: &Value, length: usize) -> Option<Vec<u8>> {
     let counted =
         |bytes: &[u8]| [&u32::try_from(bytes.len()).unwrap_or(u32::MAX).to_be_bytes(), bytes].concat();
@@ -304,7 +308,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// Tokens that another implementation has made, with their keys.
+    /// Test tokens produced by an independent implementation, with their keys.
     const TOKENS: &str = include_str!("../../testdata/encrypted-tokens.json");
 
     #[test]
@@ -326,7 +330,7 @@ mod tests {
             }
             assert_eq!(opened.as_deref(), Some(&br#"{"sub":"lb"}"#[..]), "{token}");
             assert_eq!(Opener::Secret(vec![7; 32]).open(text.as_bytes()), None, "{token}");
-            // One letter of any part counts.
+            // Changing one character of any part must make decryption fail.
             for (at, _) in text.match_indices('.').map(|(at, dot)| (at - 2, dot)).filter(|(at, _)| *at > 2) {
                 let mut other = text.as_bytes().to_vec();
                 if other[at] != b'.' {

@@ -1,4 +1,4 @@
-//! Keys of tokens, and what their signatures are checked with (RFC 7518 3.1).
+//! JWT keys and signature verification (RFC 7518 3.1).
 
 use crate::plan::Context;
 use openssl::bn::BigNum;
@@ -11,7 +11,7 @@ use openssl::sign::{RsaPssSaltlen, Signer, Verifier};
 use openssl::x509::{X509, X509Ref};
 use std::path::Path;
 
-/// How a token is signed.
+/// Signature algorithm of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Algorithm {
     None,
@@ -39,7 +39,7 @@ impl Digest {
 }
 
 impl Algorithm {
-    /// By its name in a token's header.
+    /// Parses the `alg` value of a token header.
     pub(super) fn of(name: &[u8]) -> Option<Self> {
         if name == b"none" {
             return Some(Self::None);
@@ -60,13 +60,13 @@ impl Algorithm {
         }
     }
 
-    /// The key is a public key in a file, not a secret.
+    /// Returns whether the algorithm uses a public key from a file instead of a shared secret.
     pub(super) fn needs_file(self) -> bool {
         !matches!(self, Self::None | Self::Hmac(_))
     }
 }
 
-/// What a configuration gives as a key.
+/// A verification key from the configuration: a shared secret, a public key or both.
 pub(super) struct Key {
     secret: Vec<u8>,
     public: Option<PKey<Public>>,
@@ -77,12 +77,12 @@ impl Key {
         Self { secret: bytes.to_vec(), public: None }
     }
 
-    /// The public key of a certificate.
+    /// Extracts the public key of a certificate.
     pub(super) fn of(certificate: &X509Ref) -> Option<Self> {
         certificate.public_key().ok().map(|public| Self { secret: Vec::new(), public: Some(public) })
     }
 
-    /// A public key, or the certificate of one, in PEM.
+    /// Loads a public key from a PEM file that contains the key or a certificate.
     pub(super) fn read(path: &str, context: &Context<'_>) -> Result<Self, String> {
         let text = context
             .file(Path::new(path))
@@ -93,18 +93,18 @@ impl Key {
         Ok(Self { secret: Vec::new(), public: Some(public) })
     }
 
-    /// A secret that may be the name of a key's file as well.
+    /// Uses the text as a shared secret and, if it names a key file, also loads that public key.
     pub(super) fn either(text: &str, context: &Context<'_>) -> Self {
         let public = Self::read(text, context).ok().and_then(|key| key.public);
         Self { secret: text.as_bytes().to_vec(), public }
     }
 
-    /// There is nothing to check with.
+    /// Returns whether there is neither a secret nor a public key.
     pub(super) fn is_empty(&self) -> bool {
         self.secret.is_empty() && self.public.is_none()
     }
 
-    /// Whether the signature is right; none without a key for the algorithm.
+    /// Returns whether the signature is valid, or `None` if there is no key for the algorithm.
     pub(super) fn verify(&self, algorithm: Algorithm, signed: &[u8], signature: &[u8]) -> Option<bool> {
         match algorithm {
             Algorithm::None => Some(signature.is_empty()),
@@ -118,7 +118,7 @@ impl Key {
                 verifier.set_rsa_pss_saltlen(RsaPssSaltlen::DIGEST_LENGTH)?;
                 verifier.verify_oneshot(signature, signed)
             }),
-            // The halves of the signature are as they are, where ASN.1 is what is checked.
+            // JWS concatenates the raw `r` and `s`, but OpenSSL verifies ASN.1 DER.
             Algorithm::Ecdsa(digest) => self.public(Id::EC, |key| {
                 let (r, s) = signature.split_at(signature.len() / 2);
                 let signature =
@@ -141,7 +141,7 @@ impl Key {
         verify: impl FnOnce(&PKey<Public>) -> Result<bool, openssl::error::ErrorStack>,
     ) -> Option<bool> {
         let key = self.public.as_ref()?;
-        // What cannot be checked, such as a signature of the wrong form, is not right.
+        // A verification error, such as a malformed signature, counts as invalid.
         Some(key.id() == kind && verify(key).unwrap_or(false))
     }
 }

@@ -1,4 +1,5 @@
-//! Passwords that were found right already: checking a hash of crypt(3) takes milliseconds, each request carries it.
+//! Cache of verified passwords. Checking a `crypt(3)` hash takes milliseconds, and every request
+//! carries the password.
 
 use hmac::{Hmac, Mac};
 use sha2::Sha256;
@@ -6,10 +7,11 @@ use std::cell::RefCell;
 use std::collections::HashSet;
 use std::hash::{BuildHasher, RandomState};
 
-/// Right passwords that each thread knows; when there are more, it forgets them all.
+/// Maximum number of cached passwords per thread. A full cache is cleared entirely.
 const MOST: usize = 1024;
 
-/// Digests under a key that never leaves the thread; passwords themselves are not kept.
+/// HMACs of verified passwords, under a key that never leaves the thread. The passwords themselves
+/// are not stored.
 struct Known {
     key: Hmac<Sha256>,
     right: HashSet<[u8; 32]>,
@@ -19,7 +21,8 @@ thread_local! {
     static KNOWN: RefCell<Option<Known>> = const { RefCell::new(None) };
 }
 
-/// True if `given` was right for `hash` before on this thread, or `check` says that it is.
+/// Returns whether the password `given` matches `hash`, calling `check` unless this thread has
+/// already verified it.
 pub(super) fn or_check(hash: &str, given: &[u8], check: impl FnOnce() -> bool) -> bool {
     KNOWN.with_borrow_mut(|known| {
         if known.is_none() {
@@ -43,7 +46,7 @@ pub(super) fn or_check(hash: &str, given: &[u8], check: impl FnOnce() -> bool) -
 
 impl Known {
     fn new() -> Option<Self> {
-        let random = RandomState::new(); // 128 bits of the system's
+        let random = RandomState::new(); // seeded with 128 bits from the OS
         let secret: Vec<u8> = (0..4).flat_map(|part: u64| random.hash_one(part).to_be_bytes()).collect();
         Some(Self { key: Hmac::new_from_slice(&secret).ok()?, right: HashSet::new() })
     }

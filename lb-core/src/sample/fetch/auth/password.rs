@@ -1,23 +1,23 @@
-//! Passwords of userlists: in clear, or as crypt(3) hashes.
+//! Userlist passwords, in plain text or as `crypt(3)` hashes.
 
 use super::known;
 use haproxy_cfg_parser::model::User;
 use haproxy_cfg_parser::raw;
 
-/// What a password is checked against.
+/// A user's stored password.
 pub(super) enum Password {
-    /// The user has none, and is never let in by one.
+    /// No password is set, so authentication always fails.
     None,
-    /// `insecure-password`.
+    /// Plain text, from `insecure-password`.
     Clear(Box<[u8]>),
-    /// `$5$`.
+    /// A SHA-256 crypt hash (`$5$`).
     Sha256(Box<str>),
-    /// `$6$`.
+    /// A SHA-512 crypt hash (`$6$`).
     Sha512(Box<str>),
 }
 
 impl Password {
-    /// Prepares a user's password; the error names what this build cannot check.
+    /// Parses a user's password. Fails if its hash scheme is unsupported.
     pub(super) fn compile(user: &User) -> Result<Self, String> {
         let text = user.password.as_str();
         if text.is_empty() {
@@ -36,7 +36,8 @@ impl Password {
         }
     }
 
-    /// True for the right password. Clear ones are compared in a time that depends on lengths only.
+    /// Returns whether the given password is correct. Plain-text comparison takes time that depends
+    /// only on the lengths.
     pub(super) fn is(&self, given: &[u8]) -> bool {
         match self {
             Self::None => false,
