@@ -1,4 +1,4 @@
-//! Peers: processes that tell each other what their stick tables hold (manual 3.5), by HAProxy's protocol.
+//! Stick table replication between processes over HAProxy's peers protocol (HAProxy manual 3.5).
 
 pub(crate) mod run;
 
@@ -13,64 +13,64 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
 use tokio::sync::{mpsc, watch};
 
-/// Connections that wait to be greeted; more are closed.
+/// Maximum number of accepted connections queued for a handshake; further ones are closed.
 const WAITING: usize = 64;
 
-/// A `peers` section that this process is in.
+/// A `peers` section that includes this process.
 #[derive(Debug)]
 pub struct Section {
-    /// The name.
+    /// Name of the `peers` section.
     pub name: String,
-    /// This process's name among them.
+    /// Peer name of this process.
     pub local: String,
-    /// All, this process included.
+    /// All peers of the section, including this process.
     pub peers: Vec<Peer>,
-    /// The tables that they share.
+    /// Stick tables replicated among the peers.
     pub tables: Vec<Arc<Table>>,
-    /// TLS on connections that come.
+    /// TLS settings for incoming connections.
     pub(crate) endpoint: Option<Arc<Endpoint>>,
-    /// A number that stands for what the section says.
+    /// Fingerprint of the section's settings.
     pub(crate) said: u64,
-    /// Rings when a table has changed.
+    /// Signalled when a table has changed.
     bell: watch::Receiver<()>,
     arrivals: mpsc::Sender<OwnedFd>,
     incoming: Mutex<Option<mpsc::Receiver<OwnedFd>>>,
 }
 
-/// A peer.
+/// A member of a `peers` section.
 #[derive(Debug)]
 pub struct Peer {
-    /// The name.
+    /// Peer name, as sent in the handshake.
     pub name: String,
-    /// Where it is reached.
+    /// Address to connect to.
     pub(crate) address: Option<ServerAddress>,
     pub(crate) way: Way,
-    /// The name that TLS asks for.
+    /// TLS server name (SNI) to send.
     pub(crate) sni: Option<String>,
-    /// The shard of tables that it is told of, and knows; 0: it is told of all.
+    /// Table shard that the peer holds and receives; 0 means all entries.
     pub(crate) shard: i32,
     state: Mutex<State>,
 }
 
-/// What operators see of a peer.
+/// Status and counters of a peer, as shown by `show peers`.
 #[derive(Clone, Copy, Debug)]
 pub struct State {
-    /// What became of the last connection.
+    /// Status code of the last connection, such as `ESTA`.
     pub status: &'static str,
-    /// When it was greeted.
+    /// Time of the last completed handshake.
     pub greeted: Option<Instant>,
-    /// Connections now: two for a moment, where both have connected.
+    /// Number of open connections; briefly two if both sides have connected.
     pub open: u32,
-    /// Connections so far.
+    /// Total number of sessions established.
     pub connections: u32,
-    /// Messages that made no sense.
+    /// Number of sessions ended by a malformed message.
     pub errors: u32,
-    /// Two had connected at once.
+    /// Number of times the peer connected while a session already existed.
     pub collisions: u32,
 }
 
 impl Peer {
-    /// A peer that nothing is known of yet.
+    /// Creates a peer with no connection history.
     pub(crate) fn new(
         name: String,
         address: Option<ServerAddress>,
@@ -82,12 +82,12 @@ impl Peer {
         Self { name, address, way, sni, shard, state: Mutex::new(state) }
     }
 
-    /// What operators see of it.
+    /// Returns a snapshot of the peer's status and counters.
     pub fn state(&self) -> State {
         *self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Where it is reached, as `show peers` has it.
+    /// Returns the peer's address as printed by `show peers`.
     pub fn shown_address(&self) -> String {
         self.address.as_ref().map_or_else(|| "-".to_owned(), ToString::to_string)
     }
@@ -97,19 +97,19 @@ impl Peer {
     }
 }
 
-/// The sections that this process is in.
+/// Returns the enabled `peers` sections that include this process.
 pub(crate) fn joined(config: &Config) -> impl Iterator<Item = &model::Peers> {
     let local = local(config);
     let is_in = move |peers: &&model::Peers| peers.peers.iter().any(|peer| peer.name == local);
     config.peers.iter().filter(|peers| !peers.disabled).filter(is_in)
 }
 
-/// This process's name among peers.
+/// Returns this process's peer name: `localpeer`, or else the host name.
 pub(crate) fn local(config: &Config) -> String {
     config.global.localpeer.clone().unwrap_or_else(process::hostname)
 }
 
-/// What a section is made of.
+/// Constructor arguments for a `Section`.
 pub(crate) struct Parts {
     pub(crate) name: String,
     pub(crate) local: String,
@@ -121,7 +121,7 @@ pub(crate) struct Parts {
 }
 
 impl Section {
-    /// A section whose task has not begun.
+    /// Creates a section without starting its task.
     pub(crate) fn new(parts: Parts) -> Self {
         let Parts { name, local, peers, tables, endpoint, said, bell } = parts;
         let (arrivals, incoming) = mpsc::channel(WAITING);
@@ -129,7 +129,8 @@ impl Section {
         Self { name, local, peers, tables, endpoint, said, bell, arrivals, incoming }
     }
 
-    /// Says what another does, about the same tables. What TLS needs may have changed with its files.
+    /// Returns whether both sections have the same settings and tables. Always false with TLS,
+    /// because the certificate files may have changed.
     pub(crate) fn says_as(&self, other: &Self) -> bool {
         let encrypted = |section: &Self| {
             section.endpoint.is_some() || section.peers.iter().any(|peer| peer.way.encryption().is_some())
@@ -139,7 +140,7 @@ impl Section {
         self.said == other.said && same_tables && !encrypted(self) && !encrypted(other)
     }
 
-    /// Takes a connection that came; where too many wait, it is closed.
+    /// Queues an accepted connection for its handshake, or closes it if the queue is full.
     pub(crate) fn arrive(&self, socket: OwnedFd) {
         let _ = self.arrivals.try_send(socket);
     }

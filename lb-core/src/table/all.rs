@@ -1,4 +1,4 @@
-//! The tables of a configuration.
+//! The set of stick tables of a configuration.
 
 use super::{Heard, Table, Usage};
 use crate::peers;
@@ -7,21 +7,21 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Tables in the order of their lines, and by name.
+/// All stick tables, in configuration order and indexed by name.
 #[derive(Debug, Default)]
 pub struct Tables {
     all: Vec<Arc<Table>>,
     by_name: HashMap<String, usize>,
-    /// Rings when a table has changed that peers share.
+    /// Signalled when a table that is replicated to peers has changed.
     pub(crate) bell: Arc<watch::Sender<()>>,
-    /// Rings when one has changed that the nodes of a cluster share.
+    /// Signalled when a table that is shared by cluster nodes has changed.
     pub(super) cluster_bell: Arc<watch::Sender<()>>,
-    /// How far the others have heard of it.
+    /// Progress of replication to the other cluster nodes.
     pub heard: Arc<Heard>,
 }
 
 impl Tables {
-    /// The tables of a configuration; those that there were before go on, by name.
+    /// Creates the tables of a configuration, carrying over the same-named tables from `before`.
     pub fn succeed(config: &Config, before: Option<&Self>) -> Self {
         let rules = config.proxies.iter().filter(|proxy| !proxy.disabled);
         let sticky: HashSet<&str> = rules
@@ -53,10 +53,10 @@ impl Tables {
         tables
     }
 
-    /// Ties tables to those that they are to be written to (`write-to`).
+    /// Links each table to its `write-to` target.
     ///
     /// # Errors
-    /// What does not fit, in HAProxy's words.
+    /// Fails with HAProxy's message if a target is missing or has a different key type or size.
     pub(crate) fn tie(&self) -> Result<(), String> {
         for table in &self.all {
             let StickTable { name, key, length, write_to: Some(other), .. } = &table.spec else { continue };
@@ -80,23 +80,23 @@ impl Tables {
         Ok(())
     }
 
-    /// The tables that a `peers` section shares.
+    /// Returns the tables replicated by the named `peers` section.
     pub(crate) fn of_peers(&self, name: &str) -> Vec<Arc<Table>> {
         self.all.iter().filter(|table| section(&table.spec) == Some(name)).cloned().collect()
     }
 
-    /// The table of that name.
+    /// Returns the table with this name.
     pub fn get(&self, name: &str) -> Option<Arc<Table>> {
         self.by_name.get(name).and_then(|index| self.all.get(*index)).cloned()
     }
 
-    /// All tables.
+    /// Returns all tables in configuration order.
     pub fn all(&self) -> &[Arc<Table>] {
         &self.all
     }
 }
 
-/// The `peers` section that a table is shared in.
+/// Returns the name of the `peers` section that replicates a table.
 fn section(spec: &StickTable) -> Option<&str> {
     spec.peers.as_deref().or_else(|| spec.name.split_once('/').map(|(name, _)| name))
 }

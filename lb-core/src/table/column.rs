@@ -1,11 +1,12 @@
-//! What entries hold beside their keys, in the order in which `show table` prints it.
+//! Data types and memory layout of stick table entries. Values are stored as 32-bit words, in the
+//! order that `show table` prints them.
 
 use super::{Moment, heard, rate};
 use haproxy_cfg_parser::model::Stored;
 
-/// Something that entries may hold.
+/// A data type that a stick table can `store`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // each is the data type of that name
+#[allow(missing_docs)] // each variant is named after its `store` keyword
 pub enum Data {
     ServerId,
     Gpt0,
@@ -36,19 +37,19 @@ pub enum Data {
     GlitchRate,
 }
 
-/// How many there are.
+/// Number of data types.
 const COUNT: usize = 27;
 
-/// In what form something is kept.
+/// Storage format of a value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// 32 bits.
+    /// A 32-bit integer.
     Number,
-    /// 64 bits.
+    /// A 64-bit integer.
     Long,
-    /// Events per period.
+    /// A rate counter: events per period.
     Rate,
-    /// The number of a server's name; 0: none.
+    /// ID of an interned server name; 0 means none.
     Name,
 }
 
@@ -94,12 +95,12 @@ const ROWS: [(&str, Data, Form); COUNT] = [
 ];
 
 impl Data {
-    /// The data type of that name.
+    /// Returns the data type with this `store` keyword.
     pub fn of(name: &str) -> Option<Self> {
         ROWS.iter().find(|(known, ..)| *known == name).map(|(_, data, _)| *data)
     }
 
-    /// The name.
+    /// Returns the data type's `store` keyword.
     pub fn name(self) -> &'static str {
         ROWS[self as usize].0
     }
@@ -108,27 +109,27 @@ impl Data {
         ROWS[self as usize].2
     }
 
-    /// All columns.
+    /// Iterates over all data types.
     pub(super) fn all() -> impl Iterator<Item = Self> {
         ROWS.iter().map(|(_, data, _)| *data)
     }
 
-    /// The number among peers.
+    /// Returns the data type's number in the peers protocol.
     pub(super) fn bit(self) -> u32 {
         self as u32
     }
 
-    /// Of several nodes that count it each has a part.
+    /// Returns whether the value is a counter that is summed over cluster nodes.
     fn adds_up(self) -> bool {
         !matches!(self, Self::ServerId | Self::ServerKey | Self::Gpt0 | Self::Gpt)
     }
 
-    /// There may be several of it.
+    /// Returns whether the data type is an array.
     pub(crate) fn is_array(self) -> bool {
         matches!(self, Self::Gpt | Self::Gpc | Self::GpcRate)
     }
 
-    /// The array whose first elements stand in for it, and which of them.
+    /// Returns the array and index that can substitute for a legacy type such as `gpc0`.
     fn array(self) -> Option<(Self, u32)> {
         Some(match self {
             Self::Gpt0 => (Self::Gpt, 0),
@@ -141,7 +142,7 @@ impl Data {
     }
 }
 
-/// Where something stands in each entry of a table.
+/// Location of one stored data type within each entry of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Column {
     /// The data type that the column holds.
@@ -150,63 +151,66 @@ pub struct Column {
     pub count: u32,
     /// The period of a rate, in milliseconds.
     pub period: u32,
-    /// The first of its words.
+    /// Offset of the column's first word.
     at: usize,
-    /// The number of its first value among those of all columns.
+    /// Index of the column's first value among all values of an entry.
     first: u32,
-    /// As in [`Cell`].
+    /// Per-node layout, as in [`Cell`].
     blocks: Blocks,
 }
 
-/// How the words of an entry are split where nodes of a cluster share the table: this node's come first, then those of others.
+/// Per-node layout of an entry in a cluster table: this node's block of words, followed by one
+/// block per other node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Blocks {
-    /// Words of this node; 0: the table is not shared.
+    /// Size of this node's block in words; 0 if the table is not shared by a cluster.
     own: u32,
-    /// Words of each other one.
+    /// Size of each other node's block in words.
     other: u32,
 }
 
 impl Blocks {
-    /// The first word of a node, by its number; 0: this one.
+    /// Returns the offset of a node's block. Node 0 is this node.
     pub(super) fn begin(self, node: usize) -> usize {
         if node == 0 { 0 } else { self.own as usize + self.other as usize * (node - 1) }
     }
 
-    /// How many nodes an entry has counts of.
+    /// Returns the number of nodes for which an entry has a block.
     fn nodes(self, words: &[u32]) -> usize {
         1 + words.len().saturating_sub(self.own as usize).checked_div(self.other as usize).unwrap_or(0)
     }
 }
 
-/// A single value of an entry: of an array one element.
+/// Location of a single value, or array element, within an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Cell {
     form: Form,
     at: usize,
     period: u32,
-    /// The number of the value among those of an entry.
+    /// Index of the value among all values of an entry.
     number: u32,
-    /// Where other nodes' counts stand that add to it; all 0: there are none.
+    /// Location of the other nodes' counts that are added to this value; all zero if it is not
+    /// summed.
     blocks: Blocks,
 }
 
-/// The columns of a table.
+/// Memory layout of a table's entries.
 #[derive(Debug)]
 pub struct Layout {
     columns: [Option<Column>; COUNT],
-    /// Words of an entry: those of this node, where nodes share the table.
+    /// Size of an entry in 32-bit words, excluding the blocks of other cluster nodes.
     pub words: usize,
-    /// How they are split, where nodes share the table.
+    /// Per-node block sizes, for a cluster table.
     pub(super) blocks: Blocks,
-    /// The first of the words that tell which values were set.
+    /// Offset of the bitmap that records which values were overwritten.
     marks: usize,
-    /// The first of those that tell what other nodes have not heard of (`heard`).
+    /// Offset of the counts that other nodes have not acknowledged yet (see the `heard` module).
     pub(super) unheard: usize,
 }
 
 impl Layout {
-    /// The columns of what a line stores; `servers`: servers are remembered, too; `shared`: by all nodes of a cluster.
+    /// Computes the layout for the data types in `store`. `servers` adds `server_id` and
+    /// `server_key`; `shared` adds the bookkeeping of a cluster table.
     pub fn new(store: &[Stored], servers: bool, shared: bool) -> Self {
         let mut layout =
             Self { columns: [None; COUNT], words: 0, blocks: Blocks::default(), marks: 0, unheard: 0 };
@@ -218,7 +222,7 @@ impl Layout {
                 continue;
             }
             let (count, period) = item.map_or((1, 0), |item| (item.count, item.period.as_millis()));
-            // A rate over no time is one over the shortest.
+            // Clamp a zero period to 1 ms.
             let period = u32::try_from(period).unwrap_or(u32::MAX).max(1);
             let at = layout.words;
             layout.columns[data as usize] =
@@ -238,12 +242,12 @@ impl Layout {
         layout
     }
 
-    /// The columns in their order.
+    /// Iterates over the stored columns in order.
     pub fn columns(&self) -> impl Iterator<Item = &Column> {
         self.columns.iter().flatten()
     }
 
-    /// The place of something, or of an element of an array; none: the table does not store it.
+    /// Returns the location of a value or array element, or `None` if the table does not store it.
     #[inline]
     pub fn cell(&self, data: Data, index: u32) -> Option<Cell> {
         let (column, index) = match (self.columns[data as usize], data.array()) {
@@ -256,12 +260,12 @@ impl Layout {
 }
 
 impl Layout {
-    /// The words of an entry that tell what other nodes have not heard of.
+    /// Returns the words of an entry that hold its unacknowledged counts.
     pub(super) fn unheard_of<'w>(&self, words: &'w mut [u32]) -> Option<&'w mut [u32]> {
         words.get_mut(self.unheard..self.blocks.begin(1))
     }
 
-    /// Has no node have counted anything of a value.
+    /// Resets a value for all nodes, including its unacknowledged counts.
     pub(super) fn blank(&self, cell: Cell, words: &mut [u32]) {
         cell.blank(words);
         if let Some(unheard) = self.unheard_of(words).filter(|_| cell.is_summed()) {
@@ -269,14 +273,15 @@ impl Layout {
         }
     }
 
-    /// Notes that a value was set.
+    /// Records that a value was overwritten, as opposed to incremented.
     pub(super) fn mark(&self, words: &mut [u32], cell: Cell) {
         if let Some(word) = words.get_mut(self.marks + (cell.number / u32::BITS) as usize) {
             *word |= 1 << (cell.number % u32::BITS);
         }
     }
 
-    /// The values that were set since this was asked last: the numbers of their data among peers, and which elements.
+    /// Returns and clears the list of overwritten values, as peers protocol data type and array
+    /// index.
     pub(super) fn take_marks(&self, words: &mut [u32]) -> Vec<(u32, u32)> {
         let Some(marks) =
             words.get_mut(self.marks..self.unheard).filter(|marks| marks.iter().any(|word| *word != 0))
@@ -295,7 +300,7 @@ impl Layout {
 }
 
 impl Column {
-    /// One of its elements.
+    /// Returns the location of one element, or `None` if the index is out of range.
     #[inline]
     pub fn cell(&self, index: u32) -> Option<Cell> {
         let form = self.data.form();
@@ -310,28 +315,29 @@ impl Column {
 }
 
 impl Cell {
-    /// The number among the values of an entry.
+    /// Returns the index of this value among all values of an entry.
     pub(super) fn number(self) -> usize {
         self.number as usize
     }
 
-    /// The first of its words.
+    /// Returns the offset of the value's first word.
     pub(super) fn at(self) -> usize {
         self.at
     }
 
-    /// The time at which it is looked at, in milliseconds; 0: time does not matter to it.
+    /// Returns the current time in milliseconds for a rate, and 0 for values that do not depend on
+    /// time.
     #[inline]
     pub(super) fn now(self) -> u32 {
         if self.form == Form::Rate { Moment::now().millis() } else { 0 }
     }
 
-    /// The period of a rate, in milliseconds.
+    /// Returns the period of a rate, in milliseconds.
     pub(super) fn period(self) -> u32 {
         self.period
     }
 
-    /// The value at `now`: the sum of all nodes' where they share it.
+    /// Reads the value at time `now`, summed over all nodes in a cluster table.
     #[inline]
     pub fn read(self, words: &[u32], now: u32) -> u64 {
         if self.blocks.own == 0 { self.own(words, now) } else { self.sum(words, now) }
@@ -342,22 +348,22 @@ impl Cell {
             .fold(0, |sum: u64, node| sum.saturating_add(self.of(node).own(words, now)))
     }
 
-    /// The value that a node has told, by its number; 0: this one's.
+    /// Returns the location of a node's copy of this value. Node 0 is this node.
     pub(super) fn of(self, node: usize) -> Self {
         Self { at: self.at + self.blocks.begin(node), ..self }
     }
 
-    /// What nodes have counted adds up.
+    /// Returns whether the value is summed over cluster nodes.
     pub(super) fn is_summed(self) -> bool {
         self.blocks.own != 0
     }
 
-    /// Has no node have counted anything.
+    /// Resets the value to zero for all nodes.
     fn blank(self, words: &mut [u32]) {
         (0..self.blocks.nodes(words)).for_each(|node| self.of(node).set(words, 0, 0));
     }
 
-    /// The value of this process.
+    /// Reads the value without adding other nodes' counts.
     #[inline]
     pub(super) fn own(self, words: &[u32], now: u32) -> u64 {
         let rest = words.get(self.at..).unwrap_or_default();
@@ -371,7 +377,7 @@ impl Cell {
         }
     }
 
-    /// Adds to the value. Numbers wrap as HAProxy's do.
+    /// Adds to the value, wrapping on overflow as HAProxy does.
     #[inline]
     pub fn add(self, words: &mut [u32], now: u32, amount: u64) {
         if self.form != Form::Rate {
@@ -382,7 +388,7 @@ impl Cell {
         }
     }
 
-    /// Replaces the value.
+    /// Overwrites the value.
     pub fn set(self, words: &mut [u32], now: u32, value: u64) {
         let rest = words.get_mut(self.at..).unwrap_or_default();
         match (self.form, rest) {
@@ -397,7 +403,7 @@ impl Cell {
         }
     }
 
-    /// Takes the words of another entry's value of the same kind.
+    /// Copies a value of the same format from another entry.
     pub(super) fn copy(self, words: &mut [u32], from: Self, others: &[u32]) {
         let length = self.form.words();
         let (to, from) = (words.get_mut(self.at..self.at + length), others.get(from.at..from.at + length));

@@ -1,51 +1,57 @@
-//! Limits that hold for all nodes of a cluster together, though no request waits for another node.
+//! Cluster-wide rate limits that hold without any request waiting for another node.
 //!
-//! Nodes tell each other what they count some milliseconds later. In that time each may count as much as this one does: so a rule is told the sum of what is known,
-//! and, for each other node, once more what this one has counted and not all have heard of. A limit on that never lets through too much: each node has an equal share
-//! of what is left of the limit, and another one with each exchange. That takes one rule of who talks: a node says that it has heard a batch
-//! only behind all that it had counted itself by then.
+//! Counts reach the other nodes after a few milliseconds, during which each of them may count as
+//! much as this node. Rules therefore read a pessimistic estimate: the known sum plus, for each
+//! other node, this node's count that is not yet acknowledged by all.
+//!
+//! A limit on that estimate is never exceeded: each node gets an equal share of the remaining
+//! allowance, and a new share with each round of updates. This requires that a node acknowledges a
+//! batch only after sending everything that it had counted itself by then.
 
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed};
 
-/// How far the other nodes have heard what this one has counted.
+/// Tracks which batches of this node's table updates the other nodes have acknowledged.
 #[derive(Debug, Default)]
 pub struct Heard {
-    /// The last batch of news that was made.
+    /// Number of the last batch created.
     made: AtomicU64,
-    /// The last one that all others have heard.
+    /// Number of the last batch acknowledged by all other nodes.
     heard: AtomicU64,
-    /// How many others there are.
+    /// Number of other nodes.
     others: AtomicU32,
 }
 
 impl Heard {
-    /// So many other nodes count in the tables.
+    /// Sets the number of other nodes that count in the shared tables.
     pub fn expect(&self, others: usize) {
         self.others.store(u32::try_from(others).unwrap_or(u32::MAX), Relaxed);
     }
 
-    /// All others have heard the news up to this batch, and this node what they had counted by then.
+    /// Records that all other nodes have acknowledged this batch, and that their counts up to that
+    /// point have been received.
     pub fn settle(&self, batch: u64) {
         self.heard.fetch_max(batch, Relaxed);
     }
 
-    /// The last batch of news that was made.
+    /// Returns the number of the last batch of updates created.
     pub fn made(&self) -> u64 {
         self.made.load(Relaxed)
     }
 
-    /// The number of a new batch.
+    /// Allocates the number of a new batch.
     pub(super) fn next(&self) -> u64 {
         self.made.fetch_add(1, Relaxed) + 1
     }
 
-    /// What others may have counted, where this node has counted so much that not all have heard of.
+    /// Returns the most that other nodes may have counted unseen, given this node's unacknowledged
+    /// count.
     pub(super) fn elsewhere(&self, unheard: u64) -> u64 {
         unheard.saturating_mul(self.others.load(Relaxed).into())
     }
 }
 
-/// The words of an entry about that: the batch in which some events were told, and of each value the events since, and those.
+/// Returns the number of words that track an entry's unacknowledged counts: two for the in-flight
+/// batch number, and per value one for the events since that batch and one for those in it.
 pub(super) fn words(values: u32) -> usize {
     2 + 2 * values as usize
 }
@@ -57,7 +63,7 @@ fn batch(words: &[u32]) -> u64 {
     }
 }
 
-/// Notes events of a value that this node has counted.
+/// Records events that this node has counted for a value.
 #[inline]
 pub(super) fn count(words: &mut [u32], value: usize, events: u64) {
     if let Some(word) = words.get_mut(2 + 2 * value) {
@@ -65,7 +71,7 @@ pub(super) fn count(words: &mut [u32], value: usize, events: u64) {
     }
 }
 
-/// The events of a value that not all others have heard of.
+/// Returns the number of events of a value that some node has not acknowledged yet.
 #[inline]
 pub(super) fn unheard(words: &[u32], value: usize, heard: &Heard) -> u64 {
     let Some([since, told]) = words.get(2 + 2 * value..).and_then(|rest| rest.first_chunk()) else {
@@ -75,14 +81,15 @@ pub(super) fn unheard(words: &[u32], value: usize, heard: &Heard) -> u64 {
     u64::from(*since) + u64::from(told)
 }
 
-/// The value begins anew for all nodes.
+/// Discards a value's unacknowledged counts when it is reset on all nodes.
 pub(super) fn forget(words: &mut [u32], value: usize) {
     if let Some(pair) = words.get_mut(2 + 2 * value..4 + 2 * value) {
         pair.fill(0);
     }
 }
 
-/// The entry is told in this batch. While an earlier one is on its way, that one is waited for: else it would never be over under load.
+/// Records that the entry is sent in batch `number`. Does nothing while an earlier batch is
+/// unacknowledged; otherwise the counts would never settle under constant load.
 pub(super) fn tell(words: &mut [u32], number: u64, heard: &Heard) {
     if batch(words) > heard.heard.load(Relaxed) {
         return;
@@ -109,7 +116,7 @@ mod tests {
         tell(&mut entry, heard.next(), &heard);
         count(&mut entry, 1, 1);
         assert_eq!(all(&entry), 12);
-        // What is told meanwhile waits for the first batch.
+        // Events sent while the first batch is in flight stay unacknowledged until a later batch.
         tell(&mut entry, heard.next(), &heard);
         heard.settle(1);
         assert_eq!(all(&entry), 2);

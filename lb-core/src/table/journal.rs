@@ -1,28 +1,28 @@
-//! Entries that this process has changed, for those who tell others of them.
+//! Journal of locally changed entries, consumed by the replication tasks.
 
 use super::{Entry, Table};
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::watch;
 
-/// What of a table's entries peers are yet to be told.
+/// A table's changed entries that are waiting to be replicated.
 #[derive(Debug)]
 pub(super) struct Journal {
     changed: Mutex<Vec<Arc<Entry>>>,
-    /// Wakes who tells them.
+    /// Wakes the replication task.
     bell: Arc<watch::Sender<()>>,
-    /// The most that is noted while nobody tells them.
+    /// Maximum number of queued entries. The queue is discarded if it grows beyond this.
     most: usize,
 }
 
 impl Journal {
-    /// A journal of a table for so many entries.
+    /// Creates a journal for a table with capacity for `size` entries.
     pub(super) fn new(bell: &Arc<watch::Sender<()>>, size: u64) -> Self {
         let most = usize::try_from(size).unwrap_or(usize::MAX).saturating_mul(2);
         Self { changed: Mutex::default(), bell: Arc::clone(bell), most }
     }
 
-    /// Notes an entry that this process has changed.
+    /// Queues a locally changed entry, unless it is already queued.
     pub(super) fn note(&self, entry: &Arc<Entry>) {
         if entry.is_noted.swap(true, Relaxed) {
             return;
@@ -39,11 +39,11 @@ impl Journal {
 }
 
 impl Table {
-    /// The entries that this process has changed since it was asked last.
+    /// Returns the entries changed locally since the previous call.
     pub(crate) fn changes(&self) -> Vec<Arc<Entry>> {
         let Some(journal) = &self.journal else { return Vec::new() };
         let changed = std::mem::take(&mut *journal.changed.lock().unwrap_or_else(PoisonError::into_inner));
-        // What changes from now on is noted anew.
+        // Clear the flags so that later changes queue the entries again.
         changed.iter().for_each(|entry| entry.is_noted.store(false, Relaxed));
         changed
     }

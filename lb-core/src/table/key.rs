@@ -1,4 +1,4 @@
-//! Keys of tables: values of samples, cast to the table's type.
+//! Stick table keys: sample values cast to the table's key type.
 
 use crate::sample::{Sample, Type};
 use haproxy_cfg_parser::model::{KeyType, StickTable};
@@ -7,10 +7,10 @@ use smallvec::SmallVec;
 use std::fmt::Write;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The bytes of a key: of an address its octets, of a number its four bytes.
+/// A key in binary form: the octets of an address, the four bytes of an integer, or a byte string.
 pub type Key = SmallVec<[u8; 16]>;
 
-/// The type of samples that keys of a type are made of.
+/// Returns the sample type that corresponds to a key type.
 pub fn sample_type(key: KeyType) -> Type {
     match key {
         KeyType::Ip | KeyType::Ipv6 => Type::Ip,
@@ -20,9 +20,9 @@ pub fn sample_type(key: KeyType) -> Type {
     }
 }
 
-/// The key that a value is in a table; none: it cannot be one.
+/// Casts a sample to a key of the table, or returns `None` if it cannot be cast.
 pub fn of_sample(table: &StickTable, sample: Sample<'_>) -> Option<Key> {
-    // A text is an address of its own family only.
+    // An address given as a string is not converted to the other address family.
     let is_text = matches!(sample, Sample::Str(_));
     Some(match table.key {
         KeyType::Ip => match sample.to_ip()? {
@@ -44,7 +44,8 @@ pub fn of_sample(table: &StickTable, sample: Sample<'_>) -> Option<Key> {
     })
 }
 
-/// The address of four octets that one of the longer kind stands for: mapped, compatible (RFC 4291) or 6to4 (RFC 3056).
+/// Returns the IPv4 address embedded in a mapped, compatible (RFC 4291) or 6to4 (RFC 3056) IPv6
+/// address.
 fn inner(address: Ipv6Addr) -> Option<[u8; 4]> {
     match address.octets() {
         [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0xff, 0xff, a, b, c, d]
@@ -54,17 +55,18 @@ fn inner(address: Ipv6Addr) -> Option<[u8; 4]> {
     }
 }
 
-/// A block of the table's length: cut, or filled up with zeros.
+/// Truncates or zero-pads the bytes to the table's key length.
 fn padded(bytes: &[u8], length: usize) -> Key {
     let mut key = Key::from_slice(bytes.get(..length).unwrap_or(bytes));
     key.resize(length, 0);
     key
 }
 
-/// The key that a command names; none: the table has no such keys.
+/// Parses a key given in a runtime API command. Returns `None` if it is invalid for the table's
+/// type.
 pub fn parse(table: &StickTable, text: &str) -> Option<Key> {
     match table.key {
-        // A number counts as far as it is one.
+        // Parse the leading digits and ignore the rest.
         KeyType::Integer => {
             let digits =
                 text.strip_prefix('-').unwrap_or(text).bytes().take_while(u8::is_ascii_digit).count();
@@ -72,13 +74,13 @@ pub fn parse(table: &StickTable, text: &str) -> Option<Key> {
             let number: i64 = text.get(..end)?.parse().unwrap_or(0);
             Some(Key::from_slice(&(number as u32).to_be_bytes()))
         }
-        // An address may be of the other family, if it is one in this.
+        // Accept an address of the other family if it can be converted.
         KeyType::Ip | KeyType::Ipv6 => of_sample(table, Sample::Ip(Sample::str(text.as_bytes()).to_ip()?)),
         _ => of_sample(table, Sample::str(&raw::bytes(text))),
     }
 }
 
-/// The key as a value again.
+/// Converts a key back into a sample.
 pub fn sample(kind: KeyType, key: &[u8]) -> Sample<'_> {
     match (kind, key) {
         (KeyType::String, text) => Sample::str(text),
@@ -92,7 +94,7 @@ pub fn sample(kind: KeyType, key: &[u8]) -> Sample<'_> {
     }
 }
 
-/// The key as `show table` prints it.
+/// Appends a key in the format of `show table`.
 pub fn write(kind: KeyType, key: &[u8], out: &mut String) {
     let written = match sample(kind, key) {
         Sample::Ip(address) => write!(out, "{address}"),

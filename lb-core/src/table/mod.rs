@@ -1,7 +1,7 @@
-//! Stick tables: entries by key, with what happened to each (manual 4.2 "stick-table").
+//! Stick tables: per-key counters and server assignments (HAProxy manual 4.2, `stick-table`).
 //!
-//! Threads share them: a table is split by the hashes of its keys, each part and each entry with a lock of its own, held for
-//! a few instructions.
+//! Tables are shared by all threads. Each is partitioned by key hash, and every partition and entry
+//! has its own lock, which is held only briefly.
 
 mod all;
 mod column;
@@ -40,75 +40,77 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering:
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Parts of a large table; a small one has one, so that its oldest entry is the first to go.
+/// Number of partitions of a large table. A small table has one, so that it evicts strictly the
+/// oldest entry.
 const PARTS: usize = 32;
 const SMALL: u64 = 4096;
 
-/// A table.
+/// A stick table.
 #[derive(Debug)]
 pub struct Table {
-    /// The line.
+    /// Settings from the `stick-table` directive.
     pub spec: StickTable,
-    /// What its entries hold.
+    /// Layout of the data stored in each entry.
     pub layout: Layout,
-    /// Servers are remembered in it.
+    /// Whether `stick` rules store servers in this table.
     servers: bool,
     parts: Box<[Mutex<Part>]>,
-    /// Entries in all parts.
+    /// Number of entries across all partitions.
     used: AtomicUsize,
     hasher: RandomState,
-    /// Names of servers that entries refer to.
+    /// Interned server names that entries refer to.
     names: Names,
-    /// What peers are yet to be told; none: nothing.
+    /// Changes waiting to be replicated; `None` if the table is not replicated.
     journal: Option<Journal>,
-    /// How peers split its keys.
+    /// Sharding of the keys among peers.
     shards: Shards,
-    /// How far other nodes of a cluster have heard of it.
+    /// Progress of replication to the other cluster nodes.
     heard: Arc<Heard>,
-    /// Rises from table to table.
+    /// Creation sequence number, which increases with each new table.
     number: u64,
-    /// `write-to`: the table that takes over what peers tell this one.
+    /// Table that also receives this table's updates from peers (`write-to`).
     follower: ArcSwapOption<Self>,
 }
 
-/// What a table is for besides its line.
+/// How the rest of the configuration uses a table.
 #[derive(Default)]
 pub(crate) struct Usage<'b> {
-    /// Rules remember servers in it.
+    /// Whether `stick` rules store servers in the table.
     pub(crate) servers: bool,
-    /// Rings when it has changed, for those who tell others.
+    /// Notifies the replication task of changes; `None` if the table is not replicated.
     pub(crate) bell: Option<&'b Arc<watch::Sender<()>>>,
-    /// `shards` of the peers that share it.
+    /// The `shards` setting of the table's `peers` section.
     pub(crate) shards: i32,
-    /// How far other nodes have heard of the tables that they share.
+    /// Progress of replication to the other cluster nodes.
     pub(crate) heard: Arc<Heard>,
 }
 
-/// A key, and what happened to it.
+/// A stick table entry: a key and its stored data.
 #[derive(Debug)]
 pub struct Entry {
-    /// The key.
+    /// The key, in the table's binary format.
     pub key: Key,
-    /// The hash.
+    /// Cached hash of the key.
     hash: u64,
-    /// Microseconds from the start of the process until it ends; in a table without `expire`, when it was used last.
+    /// Expiry time in microseconds since process start. In a table without `expire`, the time of
+    /// last use.
     due: AtomicU64,
-    /// Exchanges and connections that track it, which keep it from going.
+    /// Number of exchanges and connections that track the entry, which prevents its removal.
     trackers: AtomicU32,
-    /// The entry is in the table no more.
+    /// Whether the entry has been removed from the table.
     gone: AtomicBool,
-    /// The entry has changed, and peers are yet to be told.
+    /// Whether the entry is queued in the journal for replication.
     is_noted: AtomicBool,
     words: Mutex<Box<[u32]>>,
 }
 
 impl Entry {
-    /// How many exchanges and connections track it.
+    /// Returns the number of exchanges and connections that track the entry.
     pub fn trackers(&self) -> u32 {
         self.trackers.load(Relaxed)
     }
 
-    /// The entry is in the table no more.
+    /// Returns whether the entry has been removed from the table.
     pub(crate) fn is_gone(&self) -> bool {
         self.gone.load(Relaxed)
     }
@@ -118,7 +120,7 @@ impl Entry {
     }
 }
 
-/// A moment as tables count it: microseconds since the start of the process.
+/// A table timestamp, in microseconds since process start.
 #[derive(Clone, Copy, Debug)]
 struct Moment(u64);
 
@@ -129,7 +131,7 @@ impl Moment {
         Self(passed.as_secs() * 1_000_000 + u64::from(passed.subsec_micros()))
     }
 
-    /// Milliseconds as rates count them: they wrap.
+    /// Returns the time as wrapping milliseconds, as used by rate counters.
     #[inline]
     fn millis(self) -> u32 {
         (self.0 / 1000) as u32
@@ -137,8 +139,8 @@ impl Moment {
 }
 
 impl Table {
-    /// The table of a line. It is the one that there was before when the line says what it said, and it is used alike; else it
-    /// begins with what that one holds and its line has room for.
+    /// Returns the table to use after a reload. Reuses `before` if its settings and usage are
+    /// unchanged; otherwise creates a table and copies the compatible data into it.
     pub(crate) fn succeed(spec: &StickTable, usage: &Usage<'_>, before: Option<&Arc<Self>>) -> Arc<Self> {
         let &Usage { servers, bell, shards, ref heard } = usage;
         let shards = Shards::new(spec, shards);
@@ -161,7 +163,7 @@ impl Table {
         Arc::new(table)
     }
 
-    /// An empty table.
+    /// Creates an empty table.
     pub fn new(spec: StickTable, servers: bool) -> Self {
         let parts = if spec.size > SMALL { PARTS } else { 1 };
         Self {
@@ -180,12 +182,13 @@ impl Table {
         }
     }
 
-    /// Has another table take over what peers tell this one (`write-to`).
+    /// Makes `other` also receive this table's updates from peers (`write-to`).
     pub(crate) fn follow(&self, other: Arc<Self>) {
         self.follower.store(Some(other));
     }
 
-    /// Takes over entries of a table with the same kind of keys. What is open now ends in the other.
+    /// Copies the entries of a table with the same key type. `conn_cur` is skipped, because open
+    /// connections still decrement the old table.
     fn adopt(&self, other: &Self) {
         let now = Moment::now();
         other.each(|entry| {
@@ -206,12 +209,12 @@ impl Table {
         });
     }
 
-    /// The shard that an entry is in, from 1 on; 0: peers do not split the table.
+    /// Returns an entry's 1-based shard, or 0 if the table is not sharded.
     pub fn shard(&self, entry: &Entry) -> i32 {
         self.shards.of(self.spec.key, &entry.key)
     }
 
-    /// How many entries there are.
+    /// Removes expired entries and returns the number that remain.
     pub fn used(&self) -> usize {
         let now = Moment::now();
         if self.spec.expire.is_some() {
@@ -223,18 +226,18 @@ impl Table {
         self.used.load(Relaxed)
     }
 
-    /// The part of a hash.
+    /// Returns the partition index for a key hash.
     fn part(&self, hash: u64) -> usize {
         (hash >> 32) as usize % self.parts.len()
     }
 
-    /// When an entry that is used now ends.
+    /// Returns the expiry time of an entry that is used at `now`.
     fn due(&self, now: Moment) -> u64 {
         let stay = self.spec.expire.map_or(0, |stay| u64::try_from(stay.as_micros()).unwrap_or(u64::MAX));
         now.0.saturating_add(stay)
     }
 
-    /// The entry of a key.
+    /// Returns the entry for a key, unless it is missing or expired.
     pub fn find(&self, key: &[u8]) -> Option<Arc<Entry>> {
         self.find_at(key, Moment::now())
     }
@@ -246,17 +249,19 @@ impl Table {
         (!self.has_ended(&entry, now)).then_some(entry)
     }
 
-    /// The time is over, though it may still be there.
+    /// Returns whether the entry has expired, even if it has not been removed yet.
     fn has_ended(&self, entry: &Entry, now: Moment) -> bool {
         self.spec.expire.is_some() && entry.due.load(Relaxed) <= now.0 && entry.trackers() == 0
     }
 
-    /// The entry of a key, added where there is none; none: the table is full, and lets nothing go.
+    /// Returns the entry for a key, creating it if needed. Returns `None` if the table is full and
+    /// nothing can be evicted.
     pub fn enter(&self, key: &[u8]) -> Option<Arc<Entry>> {
         self.find_or_add(key, Moment::now(), false)
     }
 
-    /// The entry of a key, which is made if it is not there; `tracked`: it counts as tracked from then on, so that it cannot go before its tracker is there.
+    /// Returns the entry for a key, creating it if needed. With `tracked`, also increments its
+    /// tracker count under the lock, so that it cannot be evicted before the tracker exists.
     fn find_or_add(&self, key: &[u8], now: Moment, tracked: bool) -> Option<Arc<Entry>> {
         let kept = |entry: Arc<Entry>| {
             entry.trackers.fetch_add(tracked.into(), Relaxed);
@@ -266,7 +271,7 @@ impl Table {
         let index = self.part(hash);
         {
             let mut part = lock(self.parts.get(index)?);
-            // A few at a time, so that no request pays for many.
+            // Expire only a few entries at a time, to bound the cost per request.
             let ended = if self.spec.expire.is_some() { part.expire(now.0, 4) } else { 0 };
             self.used.fetch_sub(ended, Relaxed);
             if let Some(entry) = part.find(hash, key) {
@@ -288,7 +293,7 @@ impl Table {
         });
         let mut part = lock(self.parts.get(index)?);
         match part.find(hash, key) {
-            // Another thread was faster.
+            // Another thread inserted the key first.
             Some(entry) => {
                 self.used.fetch_sub(1, Relaxed);
                 Some(kept(entry))
@@ -300,7 +305,7 @@ impl Table {
         }
     }
 
-    /// Reserves the place of an entry; a full table lets its oldest go for it.
+    /// Reserves capacity for a new entry, evicting the oldest one if the table is full.
     fn make_room(&self, first: usize, now: Moment) -> Option<()> {
         let size = usize::try_from(self.spec.size).unwrap_or(usize::MAX);
         let room = |used: usize| (used < size).then_some(used + 1);
@@ -326,7 +331,7 @@ impl Table {
         }
     }
 
-    /// The entry was used or changed: it stays for its whole time again, and peers hear of it.
+    /// Marks an entry as used: resets its expiry and queues it for replication.
     pub fn touch(&self, entry: &Arc<Entry>) {
         self.touch_at(entry, Moment::now());
     }
@@ -339,13 +344,14 @@ impl Table {
         }
     }
 
-    /// How many milliseconds an entry has left; none: it does not end by itself.
+    /// Returns an entry's remaining lifetime in milliseconds, or `None` if the table has no
+    /// `expire`.
     pub fn left(&self, entry: &Entry) -> Option<u64> {
         self.spec.expire?;
         Some(entry.due.load(Relaxed).saturating_sub(Moment::now().0).div_ceil(1000))
     }
 
-    /// The entries of a part, by its number from 0 on; none: there are no more parts.
+    /// Returns the unexpired entries of a partition, or `None` if the index is out of range.
     pub(crate) fn entries_of(&self, part: usize) -> Option<Vec<Arc<Entry>>> {
         let now = Moment::now();
         let mut entries = lock(self.parts.get(part)?).entries();
@@ -353,12 +359,14 @@ impl Table {
         Some(entries)
     }
 
-    /// Looks at every entry, part by part: traffic waits for none.
+    /// Visits every entry. Snapshots one partition at a time, so the callback never blocks traffic
+    /// on a partition lock.
     pub fn each(&self, mut look: impl FnMut(&Arc<Entry>)) {
         (0..).map_while(|part| self.entries_of(part)).for_each(|entries| entries.iter().for_each(&mut look));
     }
 
-    /// Takes an entry out; false: it is tracked, and stays as it is. Where nodes share the table, it begins anew on all.
+    /// Removes an entry, or returns false if it is tracked. In a cluster table, resets the entry's
+    /// values on all nodes instead.
     pub fn clear(&self, entry: &Arc<Entry>) -> bool {
         if self.spec.cluster {
             let counts = self.layout.columns().filter(|column| column.data != Data::ConnCur);

@@ -1,9 +1,9 @@
-//! Names of servers, by which entries remember them: each is kept once, and entries hold its number.
+//! Interned server names. Each name is stored once, and entries hold its numeric ID.
 
 use std::collections::HashMap;
 use std::sync::{Arc, PoisonError, RwLock};
 
-/// The most names that are kept: peers tell names too.
+/// Maximum number of interned names. The limit is needed because peers can send arbitrary names.
 const MOST: usize = 262_144;
 
 #[derive(Debug, Default)]
@@ -16,7 +16,8 @@ struct Known {
 }
 
 impl Names {
-    /// The number of a name, from 1 on; 0, which has no name, once there are too many.
+    /// Interns a name and returns its 1-based ID. Returns 0, meaning no name, once the limit is
+    /// reached.
     pub(super) fn number(&self, name: &str) -> u64 {
         let known = self.0.read().unwrap_or_else(PoisonError::into_inner).numbers.get(name).copied();
         known.unwrap_or_else(|| {
@@ -35,7 +36,7 @@ impl Names {
         })
     }
 
-    /// The name of a number.
+    /// Returns the name with this ID.
     pub(super) fn get(&self, number: u64) -> Option<Arc<str>> {
         let index = usize::try_from(number.checked_sub(1)?).ok()?;
         self.0.read().unwrap_or_else(PoisonError::into_inner).names.get(index).cloned()

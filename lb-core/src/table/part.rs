@@ -1,4 +1,4 @@
-//! A part of a table: its entries by key, and in the order in which they end.
+//! A partition of a stick table: entries indexed by key and ordered by expiry.
 
 use super::Entry;
 use hashbrown::HashTable;
@@ -7,20 +7,21 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// How many entries are looked at to find one that may go: more would keep a request waiting.
+/// Maximum number of entries examined per eviction, which bounds the delay to a request.
 const TRIES: usize = 64;
 
-/// Until an entry that was tracked when its turn came is looked at again, in microseconds.
+/// Delay before retrying the removal of an entry that was still tracked, in microseconds.
 const LATER: u64 = 1_000_000;
 
 #[derive(Debug, Default)]
 pub(super) struct Part {
     entries: HashTable<Arc<Entry>>,
-    /// Each entry once, by when it was to end at the time that it was put there: it may end later by now.
+    /// Expiry queue with one item per entry, keyed by its expiry when queued. The actual expiry may
+    /// be later.
     queue: BinaryHeap<Due>,
 }
 
-/// An entry in the queue; the earliest is the greatest.
+/// An item of the expiry queue, ordered in reverse so that the heap yields the earliest first.
 #[derive(Debug)]
 struct Due(u64, Arc<Entry>);
 
@@ -50,17 +51,17 @@ impl Part {
         self.entries.find(hash, |entry| entry.key[..] == *key).cloned()
     }
 
-    /// Adds an entry whose key is not there.
+    /// Inserts an entry whose key is not present yet.
     pub(super) fn add(&mut self, entry: Arc<Entry>) {
         if self.queue.len() > 2 * self.entries.len() + TRIES {
-            // Most of it is about entries that commands have taken out.
+            // Most queued items refer to entries removed by the runtime API, so prune them.
             self.queue.retain(|due| !due.1.gone.load(Relaxed));
         }
         self.queue.push(Due(entry.due.load(Relaxed), Arc::clone(&entry)));
         self.entries.insert_unique(entry.hash, entry, |entry| entry.hash);
     }
 
-    /// Takes an entry out; false: it is tracked, or no more there.
+    /// Removes an entry. Returns false if it is tracked or already removed.
     pub(super) fn remove(&mut self, entry: &Arc<Entry>) -> bool {
         if entry.trackers() > 0 {
             return false;
@@ -75,7 +76,7 @@ impl Part {
         }
     }
 
-    /// Takes out entries that have ended by `now`, at most so many; how many those were.
+    /// Removes up to `most` entries that have expired by `now`, and returns their number.
     pub(super) fn expire(&mut self, now: u64, most: usize) -> usize {
         let mut count = 0;
         for _ in 0..most.saturating_mul(TRIES) {
@@ -95,7 +96,7 @@ impl Part {
         count
     }
 
-    /// Takes out the entry that would end first; false: there is none that may go.
+    /// Evicts the entry with the earliest expiry. Returns false if none can be evicted.
     pub(super) fn drop_oldest(&mut self, now: u64) -> bool {
         for tries in 1..=TRIES {
             let Some(Due(queued, entry)) = self.queue.pop() else { return false };

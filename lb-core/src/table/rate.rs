@@ -1,52 +1,56 @@
-//! How often something happened within the last period: a count of this period, and what is left of the one before.
+//! Sliding-window rate counters: the current period's count plus a decaying share of the previous
+//! one.
 
-/// Words that a rate takes: when its period began, its count, and that of the period before.
+/// Number of words in a rate counter: period start, current count and previous count.
 pub(super) const WORDS: usize = 3;
 
 /// How far one thread's clock may lag behind another's, in milliseconds.
 const MAX_SKEW: u32 = 60_000;
 
-/// Returns the age of a period. A period that another thread began slightly in the future has age 0.
+/// Returns the age of a period. A period that another thread began slightly in the future has
+/// age 0.
 #[inline]
 pub(super) fn age(began: u32, now: u32) -> u32 {
     let age = now.wrapping_sub(began);
     if age > u32::MAX - MAX_SKEW { 0 } else { age }
 }
 
-/// Moves on to the period that `now` lies in; both in milliseconds, which may wrap.
+/// Advances the counter to the period that contains `now`. Times are in wrapping milliseconds.
 #[inline]
 fn turn([began, count, before]: &mut [u32; WORDS], period: u32, now: u32) {
     let age = age(*began, now);
     if age < period {
         return;
     }
-    // Nothing of a period that ended that long ago counts any more.
+    // If a whole period was skipped, the old count no longer contributes.
     let missed = age - period >= period;
     *before = if missed { 0 } else { *count };
     *count = 0;
     *began = if missed { now } else { began.wrapping_add(period) };
 }
 
-/// Counts so many events more.
+/// Adds events to the current period.
 #[inline]
 pub(super) fn add(rate: &mut [u32; WORDS], period: u32, now: u32, events: u32) {
     turn(rate, period, now);
     rate[1] = rate[1].wrapping_add(events);
 }
 
-/// Has the period begin now, with so many events.
+/// Starts a new period at `now` with the given count.
 pub(super) fn set(rate: &mut [u32; WORDS], now: u32, value: u32) {
     *rate = [now, value, 0];
 }
 
-/// The events of the last period: of the one before counts the share that lies in it still.
+/// Returns the events in the last period: the current count plus the part of the previous count
+/// still inside the window.
 #[inline]
 pub(super) fn read(rate: &[u32; WORDS], period: u32, now: u32) -> u32 {
     let mut rate = *rate;
     turn(&mut rate, period, now);
     let [began, count, before] = rate;
     if count == 0 && before <= 1 {
-        // A single event does not flicker between there and gone.
+        // Report a single event for the whole period, so that a low rate does not flap between 0
+        // and 1.
         return before;
     }
     let left = period.saturating_sub(age(began, now));

@@ -1,19 +1,20 @@
-//! Shards: groups that the keys of a table fall into where peers share it, so that a peer may be told of one of them alone (manual 3.5 "shards").
+//! Sharding of table keys, which lets a peer receive only a subset of the entries (HAProxy manual
+//! 3.5, `shards`).
 
 use haproxy_cfg_parser::model::{KeyType, StickTable};
 use xxhash_rust::xxh64::xxh64;
 
-/// How a table's keys are split.
+/// Mapping from a table's keys to shards.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Shards {
-    /// How many there are; 0: keys are not split.
+    /// Number of shards; 0 if the table is not sharded.
     count: u32,
-    /// What the hashes of this table's keys begin with.
+    /// Hash seed, derived from the table name.
     seed: u64,
 }
 
 impl Shards {
-    /// The shards of a table whose peers have so many.
+    /// Creates the mapping for a table whose `peers` section has `count` shards.
     pub(super) fn new(table: &StickTable, count: i32) -> Self {
         match u32::try_from(count) {
             Ok(count @ 1..) => Self { count, seed: xxh64(table.name.as_bytes(), 0) },
@@ -21,13 +22,13 @@ impl Shards {
         }
     }
 
-    /// The shard of a key, from 1 on; 0: there are none.
+    /// Returns a key's 1-based shard, or 0 if the table is not sharded.
     pub(super) fn of(self, kind: KeyType, key: &[u8]) -> i32 {
         if self.count == 0 {
             return 0;
         }
         let hash = match (kind, <[u8; 4]>::try_from(key)) {
-            // HAProxy keeps numbers as the machine does.
+            // HAProxy hashes integer keys in native byte order.
             (KeyType::Integer, Ok(number)) => xxh64(&u32::from_be_bytes(number).to_ne_bytes(), self.seed),
             _ => xxh64(key, self.seed),
         };
@@ -40,7 +41,7 @@ mod tests {
     use super::super::tests::spec;
     use super::*;
 
-    /// What `show table` of haproxy 3.2 says with `shards 97`.
+    /// The expected shards were recorded from `show table` of HAProxy 3.2 with `shards 97`.
     #[test]
     fn keys_are_where_haproxy_has_them() {
         let recorded: [(&str, KeyType, &[u8], i32); 9] = [

@@ -1,9 +1,11 @@
-//! Tables that all nodes of a cluster share (`stick-table ... cluster`). Each node counts for itself and tells the others; what an
-//! entry says is the sum. So no count is lost where nodes count at once, and no request waits for another node.
+//! Stick tables shared by all cluster nodes (`stick-table ... cluster`).
 //!
-//! The words of an entry come in blocks: the first is this node's own, each of the others what another node has last told.
-//! What is no count (tags, servers) goes by who has set it last. What is set, rather than counted, counts from then on, whatever
-//! others had counted.
+//! Each node counts locally and replicates its counts, and an entry's value is their sum.
+//! Concurrent updates are therefore never lost, and no request waits for another node.
+//!
+//! An entry has one block of words per node: first this node's, then the last values received from
+//! each other node. For values that are not counters (tags, servers), the last write wins.
+//! Overwriting a counter discards all nodes' earlier counts.
 
 use super::column::Cell;
 use super::shared::{Definition, STRINGS, Told, put, take, take_bytes};
@@ -13,20 +15,20 @@ use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
 use tokio::sync::watch;
 
-/// A message is full from so many bytes on.
+/// Size in bytes at which a replication message is considered full.
 const MESSAGE: usize = 32 << 10;
-/// The most other nodes whose counts are kept.
+/// Maximum number of other nodes whose counts are stored.
 pub const MOST: usize = 15;
 
-/// Numbers tables in the order in which they were made.
+/// Sequence number for the next table created.
 static MADE: AtomicU64 = AtomicU64::new(1);
 
-/// The number of a table that is made now.
+/// Allocates the sequence number of a new table.
 pub(super) fn number() -> u64 {
     MADE.fetch_add(1, Relaxed)
 }
 
-/// Where it has come to, to tell another node all that this one has counted.
+/// Progress of a full sync, which sends all of this node's counts to another node.
 #[derive(Debug, Default)]
 pub struct Lesson {
     table: usize,
@@ -39,17 +41,19 @@ impl Tables {
         self.all().iter().filter(|table| table.spec.cluster)
     }
 
-    /// Changes when a shared table is another than before, which knows nothing of other nodes; 0: there is none.
+    /// Returns the sequence number of the newest cluster table, or 0 if there is none. A change
+    /// means that a table was recreated and lacks the other nodes' counts.
     pub fn newest_shared(&self) -> u64 {
         self.shared().map(|table| table.number).max().unwrap_or(0)
     }
 
-    /// Rings when this process has counted something in a shared table.
+    /// Returns a receiver that is signalled when this process changes a cluster table.
     pub fn counted(&self) -> watch::Receiver<()> {
         self.cluster_bell.subscribe()
     }
 
-    /// The counts that changed since the last call, in messages for every other node: a batch, if there are any.
+    /// Encodes the changes since the previous call as messages for all other nodes. If there are
+    /// any, they form a new batch.
     pub fn news(&self) -> Vec<Vec<u8>> {
         let (mut messages, mut batch) = (Vec::new(), None);
         for table in self.shared() {
@@ -62,7 +66,7 @@ impl Tables {
         messages
     }
 
-    /// The next message of a lesson; none: it is over.
+    /// Returns the next message of a full sync, or `None` once it is complete.
     pub fn teach(&self, lesson: &mut Lesson) -> Option<Vec<u8>> {
         loop {
             let table = self.shared().nth(lesson.table)?;
@@ -76,13 +80,13 @@ impl Tables {
         }
     }
 
-    /// Takes a message of another node, which has a number from 1 to [`MOST`] here. `lesson`: it is part of one. None: it makes
-    /// no sense.
+    /// Applies a message from another node, identified locally by a number from 1 to [`MOST`].
+    /// `lesson` marks the message as part of a full sync. Returns `None` if it is malformed.
     pub fn hear(&self, node: usize, lesson: bool, mut message: &[u8]) -> Option<()> {
         let rest = &mut message;
         let length = usize::try_from(take(rest)?).ok()?;
         let theirs = Definition::parse(take_bytes(rest, length)?)?;
-        // The files of nodes may differ.
+        // Ignore unknown tables, because the nodes' configurations may differ.
         let Some(table) = self.shared().find(|table| table.spec.name == theirs.name) else { return Some(()) };
         let mut strings = [const { None }; STRINGS];
         while !rest.is_empty() {
@@ -99,7 +103,7 @@ impl Tables {
         Some(())
     }
 
-    /// Forgets what a node has counted; `open`: only what is open there.
+    /// Discards a node's counts, or only its `conn_cur` if `open` is set.
     pub fn forget(&self, node: usize, open: bool) {
         for table in self.shared() {
             let cell = table.layout.cell(Data::ConnCur, 0).map(|cell| cell.of(node));
@@ -119,7 +123,7 @@ impl Tables {
 }
 
 impl Table {
-    /// Writes a message with as many of these entries as it takes, from the last on.
+    /// Encodes one message, popping entries from the end of `entries` until it is full.
     fn message(&self, entries: &mut Vec<Arc<Entry>>, batch: Option<u64>) -> Vec<u8> {
         let (mut out, mut definition) = (Vec::with_capacity(1024), Vec::new());
         self.define(0, &mut definition);
@@ -150,7 +154,7 @@ impl Table {
         self.tell_words(entry, &words, out);
     }
 
-    /// Takes over what another node has counted. `marks`: what it has set.
+    /// Stores another node's values for a key. `marks` lists the values that the node overwrote.
     fn take_share(
         &self,
         node: usize,
@@ -161,7 +165,7 @@ impl Table {
         values: &[Told],
     ) {
         let now = Moment::now();
-        // A full table has no place for what others know.
+        // Drop the update if the table is full.
         let Some(entry) = self.find_or_add(key, now, false) else { return };
         if self.spec.expire.is_some() {
             entry.due.fetch_max(now.0.saturating_add(left.saturating_mul(1000)), Relaxed);
@@ -188,7 +192,8 @@ impl Table {
     }
 }
 
-/// The values of an entry that this process has set are told as such.
+/// Overwrites a value. In a cluster table, also resets the other nodes' counts and marks the
+/// overwrite for replication.
 pub(super) fn replace(table: &Table, words: &mut [u32], now: u32, cell: Cell, value: u64) {
     if table.spec.cluster {
         table.layout.blank(cell, words);
@@ -205,7 +210,7 @@ mod tests {
     use super::*;
     use std::collections::VecDeque;
 
-    /// Nodes that hear of each other whatever they count.
+    /// Simulated cluster whose nodes exchange all updates reliably.
     struct Nodes(Vec<Tables>);
 
     impl Nodes {
@@ -222,7 +227,7 @@ mod tests {
             &self.0[node].all()[0]
         }
 
-        /// The number of a node on another.
+        /// Returns the number by which node `on` identifies node `of`.
         fn number(of: usize, on: usize) -> usize {
             if of < on { of + 1 } else { of }
         }
@@ -258,7 +263,7 @@ mod tests {
         drop(open);
         nodes.talk();
         assert_eq!(nodes.read(b"a", Data::ConnCur), [0, 0, 0]);
-        // What is set counts from then on.
+        // Overwriting a counter discards all nodes' earlier counts.
         let entry = |node: usize| nodes.table(node).find(b"a").unwrap();
         for node in 0..3 {
             nodes.table(node).add(&entry(node), Data::Gpc0, 0, 5);
@@ -281,20 +286,21 @@ mod tests {
         );
     }
 
-    /// News on their way, and how far the two nodes have heard each other behind them.
+    /// Updates in transit, with the sender's last batch and the last batch it received from the
+    /// recipient.
     struct Letter {
         news: Vec<Vec<u8>>,
         told: u64,
         heard: u64,
     }
 
-    /// Three nodes with a limit on what clients do, whose letters take their time.
+    /// Three simulated nodes that enforce a shared limit over delayed links.
     struct Late {
         nodes: Nodes,
         lines: [[VecDeque<Letter>; 3]; 3],
-        /// By node: how far it has heard each other.
+        /// Per node: the last batch received from each other node.
         told: [[u64; 3]; 3],
-        /// By node: how far each other has heard it.
+        /// Per node: the last batch that each other node has acknowledged.
         heard: [[u64; 3]; 3],
         limit: u64,
     }
@@ -306,14 +312,14 @@ mod tests {
             Self { nodes, lines: Default::default(), told: [[0; 3]; 3], heard: [[0; 3]; 3], limit }
         }
 
-        /// A client comes to a node; true: it is let through.
+        /// Counts a client request on a node and returns whether it is within the limit.
         fn meet(&self, node: usize) -> bool {
             let table = self.nodes.table(node);
             let entry = table.enter(b"a").unwrap();
             table.add(&entry, Data::Gpc0, 0, 1).unwrap() <= self.limit
         }
 
-        /// A node writes to the others.
+        /// Sends a node's pending updates to the other nodes.
         fn write(&mut self, node: usize) {
             let (come, tables) = (self.told[node], &self.nodes.0[node]);
             let (news, told) = (tables.news(), tables.heard.made());
@@ -324,7 +330,7 @@ mod tests {
             tables.heard.settle(heard.unwrap());
         }
 
-        /// The oldest letter from one node to another comes.
+        /// Delivers the oldest in-flight message from one node to another.
         fn read(&mut self, from: usize, to: usize) {
             let Some(letter) = self.lines[from][to].pop_front() else { return };
             for message in &letter.news {
@@ -369,7 +375,7 @@ mod tests {
                 }
             }
         }
-        // The last ones could have come to each node at once.
+        // The last requests may be denied, because they could have hit all nodes at once.
         assert!((48..=50).contains(&passed), "{passed}");
     }
 
@@ -404,7 +410,7 @@ mod tests {
         let message = nodes.0[0].teach(&mut Lesson::default()).unwrap();
         assert_eq!(nodes.0[0].hear(1, true, &message), Some(()));
         for length in 0..message.len() {
-            // Where an entry ends, so may a message.
+            // Truncation at an entry boundary yields a valid message, so ignore the result.
             let _ = nodes.0[0].hear(1, true, &message[..length]);
         }
         assert_eq!(nodes.0[0].hear(1, true, &message[..message.len() - 1]), None);

@@ -1,5 +1,4 @@
-//! Entries as peers tell each other of them (HAProxy's peers protocol 2.1): numbers of variable length, the definition of a
-//! table, and the values of an entry in its order.
+//! Wire encoding of HAProxy's peers protocol 2.1: varints, table definitions and entry values.
 
 use super::column::Form;
 use super::{Cell, Data, Entry, Key, Moment, Table, rate};
@@ -7,7 +6,8 @@ use haproxy_cfg_parser::model::KeyType;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Writes a number: below 240 one byte, else 4 bits of it and then 7 at a time.
+/// Writes a varint: one byte below 240, otherwise 4 bits in the first byte and 7 in each following
+/// one.
 pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     if value < 0xf0 {
         out.push(value as u8);
@@ -22,7 +22,7 @@ pub(crate) fn put(out: &mut Vec<u8>, mut value: u64) {
     out.push(value as u8);
 }
 
-/// Reads a number and moves on behind it; none: more bytes are needed, or it is longer than any.
+/// Reads a varint and advances `bytes`. Returns `None` if it is truncated or too long.
 pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     let (first, mut rest) = bytes.split_first()?;
     let mut value = u64::from(*first);
@@ -45,26 +45,26 @@ pub(crate) fn take(bytes: &mut &[u8]) -> Option<u64> {
     Some(value)
 }
 
-/// Reads so many bytes and moves on behind them.
+/// Reads `length` bytes and advances `bytes`.
 pub(crate) fn take_bytes<'a>(bytes: &mut &'a [u8], length: usize) -> Option<&'a [u8]> {
     let (taken, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(taken)
 }
 
-/// Reads four bytes as a number and moves on behind them.
+/// Reads a big-endian `u32` and advances `bytes`.
 pub(crate) fn take_word(bytes: &mut &[u8]) -> Option<u32> {
     Some(u32::from_be_bytes(take_bytes(bytes, 4)?.try_into().ok()?))
 }
 
-/// Types of keys by their numbers on the wire.
+/// Wire codes of the key types.
 const KEYS: [(u64, KeyType); 5] =
     [(2, KeyType::Integer), (4, KeyType::Ip), (5, KeyType::Ipv6), (6, KeyType::String), (7, KeyType::Binary)];
 
-/// The most strings that a peer refers to by their numbers.
+/// Size of the dictionary of strings that a peer can refer to by ID.
 pub(crate) const STRINGS: usize = 128;
 
-/// Something that a peer's entries hold.
+/// A data type in a peer's table, with its array length and rate period.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Shape {
     pub(super) data: Data,
@@ -72,12 +72,12 @@ pub(super) struct Shape {
     period: u32,
 }
 
-/// A table as a peer has defined it.
+/// A table definition received from a peer.
 #[derive(Debug)]
 pub(crate) struct Definition {
-    /// The peer's number for it.
+    /// The peer's ID for the table.
     pub(crate) id: u64,
-    /// The name among peers.
+    /// Table name as used in the peers protocol.
     pub(crate) name: String,
     key: KeyType,
     length: usize,
@@ -85,7 +85,7 @@ pub(crate) struct Definition {
 }
 
 impl Definition {
-    /// Reads a definition; none: it makes no sense, or has data of types that are not known here.
+    /// Parses a table definition. Returns `None` if it is malformed or uses unknown data types.
     pub(crate) fn parse(mut bytes: &[u8]) -> Option<Self> {
         let bytes = &mut bytes;
         let id = take(bytes)?;
@@ -101,7 +101,7 @@ impl Definition {
         if shapes.len() != types.count_ones() as usize {
             return None;
         }
-        // Arrays and rates say more of themselves.
+        // Arrays and rates are followed by their length and period.
         while let Some(bit) = take(bytes) {
             let shape = shapes.iter_mut().find(|shape| u64::from(shape.data.bit()) == bit)?;
             if shape.data.is_array() {
@@ -114,8 +114,8 @@ impl Definition {
         Some(Self { id, name, key, length, shapes })
     }
 
-    /// Reads the key and all values of an entry, and moves on behind them; none: they make no sense. `strings` are those that the
-    /// peer refers to by their numbers.
+    /// Reads an entry's key and values and advances `bytes`. Returns `None` if they are malformed.
+    /// `strings` is the peer's string dictionary.
     pub(super) fn entry<'a>(
         &self,
         bytes: &mut &'a [u8],
@@ -144,12 +144,13 @@ impl Shape {
 }
 
 impl Table {
-    /// The name among peers: that of a table of their own section begins with a slash.
+    /// Returns the table's name in the peers protocol. It starts with a slash if the table is
+    /// declared in a `peers` section.
     pub(crate) fn wire_name(&self) -> &str {
         self.spec.name.find('/').and_then(|at| self.spec.name.get(at..)).unwrap_or(&self.spec.name)
     }
 
-    /// Writes the definition, under a number of our own.
+    /// Encodes the table's definition under the local ID `id`.
     pub(crate) fn define(&self, id: u64, out: &mut Vec<u8>) {
         let name = self.wire_name();
         put(out, id);
@@ -157,7 +158,7 @@ impl Table {
         out.extend_from_slice(name.as_bytes());
         let key = self.spec.key;
         put(out, KEYS.iter().find(|(_, known)| *known == key).map_or(0, |(number, _)| *number));
-        // HAProxy counts the end of a text as well.
+        // HAProxy's key length includes a string's terminating NUL.
         put(out, self.spec.length as u64 + u64::from(key == KeyType::String));
         put(out, self.layout.columns().fold(0, |types, column| types | 1 << column.data.bit()));
         put(out, self.spec.expire.map_or(0, |stay| stay.as_millis() as u64));
@@ -175,12 +176,12 @@ impl Table {
         }
     }
 
-    /// Writes key and values of an entry.
+    /// Encodes an entry's key and values.
     pub(crate) fn tell(&self, entry: &Entry, out: &mut Vec<u8>) {
         self.tell_words(entry, &entry.words(), out);
     }
 
-    /// Tells of an entry whose words are locked.
+    /// Encodes an entry whose data the caller has already locked.
     pub(super) fn tell_words(&self, entry: &Entry, words: &[u32], out: &mut Vec<u8>) {
         if self.spec.key == KeyType::String {
             put(out, entry.key.len() as u64);
@@ -197,7 +198,7 @@ impl Table {
                         put(out, before.into());
                     }
                     Form::Name => {
-                        // Always under the same number, and so always whole.
+                        // Always use dictionary ID 1, so the name must be sent in full every time.
                         let name = self.names.get(cell.own(words, now));
                         let mut told = Vec::new();
                         if let Some(name) = name {
@@ -214,8 +215,8 @@ impl Table {
         }
     }
 
-    /// Takes over what a peer says of an entry; `left`: how long it stays there. `strings` are those that the peer refers to by
-    /// their numbers. None: it makes no sense.
+    /// Applies a peer's entry update. `left` is the entry's remaining lifetime in milliseconds, and
+    /// `strings` the peer's string dictionary. Returns `None` if the update is malformed.
     pub(crate) fn learn(
         self: &Arc<Self>,
         theirs: &Definition,
@@ -227,14 +228,15 @@ impl Table {
         let Some(key) = self.key_of(theirs, key) else { return Some(()) };
         self.store(&key, left, &values, |_| true);
         if let Some(other) = self.follower.load_full() {
-            // What counts there is not theirs to change.
+            // The `write-to` table keeps its own counters, so copy only servers and tags.
             let is_plain = |data| matches!(data, Data::ServerId | Data::ServerKey | Data::Gpt0 | Data::Gpt);
             other.store(&key, left, &values, is_plain);
         }
         Some(())
     }
 
-    /// A key that a peer has told as it is here; none: the table has keys of another type.
+    /// Converts a key received from a peer to the local key length. Returns `None` if the key types
+    /// differ.
     pub(super) fn key_of(&self, theirs: &Definition, key: &[u8]) -> Option<Key> {
         let mut own = Key::from_slice(key.get(..self.spec.length).unwrap_or(key));
         if self.spec.key == KeyType::Binary {
@@ -245,7 +247,7 @@ impl Table {
 
     fn store(&self, key: &Key, left: Option<u32>, values: &[Told], wanted: impl Fn(Data) -> bool) {
         let now = Moment::now();
-        // A full table has no place for what others know.
+        // Drop the update if the table is full.
         let Some(entry) = self.find_or_add(key, now, false) else { return };
         let due = match left.filter(|left| *left > 0 && self.spec.expire.is_some()) {
             Some(left) => now.0 + u64::from(left) * 1000,
@@ -254,7 +256,7 @@ impl Table {
         entry.due.fetch_max(due, Relaxed);
         let mut words = entry.words();
         for Told { shape, index, value } in values {
-            // Connections that are open elsewhere are not open here.
+            // Skip `conn_cur`: connections open on a peer are not open here.
             if shape.data == Data::ConnCur || !wanted(shape.data) {
                 continue;
             }
@@ -263,7 +265,7 @@ impl Table {
         }
     }
 
-    /// Puts a value that was told in its place.
+    /// Stores a received value in an entry.
     pub(super) fn take_value(
         &self,
         cell: Cell,
@@ -286,20 +288,20 @@ impl Table {
     }
 }
 
-/// A value that a peer has told, and what it is.
+/// A value received from a peer, with its data type.
 #[derive(Debug)]
 pub(super) struct Told {
     pub(super) shape: Shape,
-    /// Of an array: which element.
+    /// Element index, for an array.
     pub(super) index: u32,
     pub(super) value: Value,
 }
 
-/// A value on the wire.
+/// A decoded value of the peers protocol.
 #[derive(Clone, Debug)]
 pub(super) enum Value {
     Number(u64),
-    /// How long ago its period began, its count, and that of the one before.
+    /// A rate counter: age of the period, current count and previous count.
     Rate([u32; rate::WORDS]),
     Name(Option<Arc<str>>),
 }
@@ -308,7 +310,7 @@ fn value(form: Form, bytes: &mut &[u8], strings: &mut [Option<Arc<str>>; STRINGS
     Some(match form {
         Form::Number | Form::Long => Value::Number(take(bytes)?),
         Form::Rate => {
-            // A moment of a clock that has wrapped since.
+            // Truncate to 32 bits, because the sender's clock may have wrapped.
             let mut number = || take(bytes).map(|number| number as u32);
             Value::Rate([number()?, number()?, number()?])
         }
@@ -369,7 +371,7 @@ mod tests {
         }
     }
 
-    /// Definitions and entries that haproxy 3.2 has sent.
+    /// Parses a table definition captured from HAProxy 3.2.
     #[test]
     fn haproxys_words_are_understood() {
         let theirs = b"\x03\x03arr\x04\x04\xf0\xf1\xfen\x00\x16\x02\x17\x03\x18\x02\xf0\xe2\x03";

@@ -24,7 +24,7 @@ pub(super) fn spec(size: u64, names: &[&'static str]) -> StickTable {
     }
 }
 
-/// The tables of a configuration with this one.
+/// Builds the table set of a configuration that contains only this table.
 pub(super) fn tables(spec: StickTable) -> Tables {
     let proxy = haproxy_cfg_parser::model::Proxy { stick_table: Some(spec), ..Default::default() };
     let config = haproxy_cfg_parser::model::Config { proxies: vec![proxy], ..Default::default() };
@@ -42,7 +42,7 @@ fn keys(table: &Table) -> Vec<String> {
     keys
 }
 
-/// Waits until the clock of tables has moved.
+/// Spins until the table clock has advanced.
 fn tick() {
     let now = Moment::now().0;
     while Moment::now().0 == now {}

@@ -1,35 +1,36 @@
-//! Stick counters: entries that exchanges and connections track (manual 4.3 "track-sc0").
+//! Sticky counters: stick table entries tracked by exchanges and connections (HAProxy manual 4.3,
+//! `track-sc0`).
 
 use super::{Data, Entry, Moment, Table};
 use smallvec::SmallVec;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What is counted of those who are tracked.
+/// An event that is counted in tracked entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// A key came to be tracked ...
+    /// Tracking of a key has started (`conn_cnt`, `conn_rate`).
     Connection,
-    /// ... and is now.
+    /// One more connection currently tracks the key (`conn_cur`).
     Open,
-    /// A connection that its rules let in.
+    /// A connection was accepted by the connection rules (`sess_cnt`).
     Session,
-    /// A request.
+    /// An HTTP request (`http_req_cnt`).
     Request,
-    /// An error that the client made.
+    /// An HTTP error caused by the client (`http_err_cnt`).
     Error,
-    /// A failure of a server.
+    /// An HTTP failure caused by the server (`http_fail_cnt`).
     Failure,
-    /// Something odd that the client has done, which is no request.
+    /// A protocol anomaly caused by the client (`glitch_cnt`).
     Glitch,
-    /// Bytes from the client.
+    /// Bytes received from the client.
     BytesIn,
-    /// Bytes to it.
+    /// Bytes sent to the client.
     BytesOut,
 }
 
 impl Event {
-    /// The counter and the rate that it moves.
+    /// Returns the counter and the rate that the event updates.
     pub(super) fn data(self) -> (Data, Option<Data>) {
         match self {
             Self::Connection => (Data::ConnCnt, Some(Data::ConnRate)),
@@ -49,17 +50,17 @@ impl Event {
     }
 }
 
-/// An entry that is tracked for as long as this lives.
+/// RAII guard that tracks a stick table entry until it is dropped.
 #[derive(Debug)]
 pub struct Tracker {
-    /// The table.
+    /// Table that contains the entry.
     pub table: Arc<Table>,
-    /// The entry.
+    /// The tracked entry.
     pub entry: Arc<Entry>,
 }
 
 impl Tracker {
-    /// Tracks a key, and counts that with `events`; none: the table is full.
+    /// Starts tracking a key and counts `events` for it. Returns `None` if the table is full.
     pub fn new(table: &Arc<Table>, key: &[u8], events: &[(Event, u64)]) -> Option<Self> {
         let now = Moment::now();
         let entry = table.find_or_add(key, now, true)?;
@@ -68,11 +69,11 @@ impl Tracker {
         Some(Self { table: Arc::clone(table), entry })
     }
 
-    /// Counts events.
+    /// Counts events in the tracked entry.
     pub fn count(&self, events: &[(Event, u64)]) {
         let now = Moment::now();
         self.table.count(&self.entry, events, now);
-        // Peers must see the counts of a connection that stays open.
+        // Touch the entry, so that peers receive the counts of a long-lived connection.
         self.table.touch_at(&self.entry, now);
     }
 }
@@ -90,18 +91,18 @@ impl Drop for Tracker {
     }
 }
 
-/// Stick counters by their numbers.
+/// Sticky counters, indexed by their number (`sc0`, `sc1`, ...).
 #[derive(Debug, Default)]
 pub struct Tracked(SmallVec<[Option<Tracker>; 2]>);
 
 impl Tracked {
-    /// The counter of a number, if it tracks something.
+    /// Returns the tracker of a sticky counter, if it is in use.
     #[inline]
     pub fn get(&self, number: usize) -> Option<&Tracker> {
         self.0.get(number)?.as_ref()
     }
 
-    /// Has a counter that tracks nothing track that.
+    /// Assigns a tracker to a sticky counter, unless the counter is already in use.
     pub fn set(&mut self, number: usize, tracker: Tracker) {
         if self.0.len() <= number {
             self.0.resize_with(number + 1, || None);
@@ -111,13 +112,13 @@ impl Tracked {
         }
     }
 
-    /// The number after the greatest in use.
+    /// Returns the highest sticky counter number in use, plus one.
     #[inline]
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Nothing is tracked.
+    /// Returns whether no sticky counter is in use.
     #[inline]
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()

@@ -1,11 +1,11 @@
-//! What entries hold: reading it, counting, and setting it.
+//! Reading, incrementing and overwriting the values of stick table entries.
 
 use super::{Cell, Data, Entry, Event, Moment, Table, heard, share};
 use std::sync::Arc;
 
 impl Table {
-    /// Reads a value, or an element of an array; none: the table does not store it. Where nodes of a cluster share the table, it is the
-    /// most that they may have counted.
+    /// Reads a value or array element, or returns `None` if the table does not store it. For a
+    /// cluster table, returns an upper bound on the total of all nodes.
     #[inline]
     pub fn read(&self, entry: &Entry, data: Data, index: u32) -> Option<u64> {
         let cell = self.layout.cell(data, index)?;
@@ -21,11 +21,11 @@ impl Table {
     fn elsewhere(&self, cell: Cell, words: &[u32], now: u32) -> u64 {
         let unheard = words.get(self.layout.unheard..).unwrap_or_default();
         let unheard = heard::unheard(unheard, cell.number(), &self.heard);
-        // Of a rate, what has faded counts no more.
+        // Cap by the local value, so that events that have decayed out of a rate no longer count.
         self.heard.elsewhere(unheard.min(cell.own(words, now)))
     }
 
-    /// Adds to a value; what it is then.
+    /// Adds to a value and returns the new value.
     pub fn add(&self, entry: &Arc<Entry>, data: Data, index: u32, amount: u64) -> Option<u64> {
         let cell = self.layout.cell(data, index)?;
         let now = cell.now();
@@ -47,7 +47,8 @@ impl Table {
         }
     }
 
-    /// Has other nodes of a cluster hear of an entry at once; peers do when it is used again.
+    /// Queues an entry for immediate replication to cluster nodes. Peers only receive it when it is
+    /// next touched.
     #[inline]
     fn announce(&self, entry: &Arc<Entry>) {
         if let Some(journal) = self.journal.as_ref().filter(|_| self.spec.cluster) {
@@ -55,7 +56,7 @@ impl Table {
         }
     }
 
-    /// Replaces a value; what it was.
+    /// Overwrites a value and returns the previous one.
     pub fn set(&self, entry: &Entry, data: Data, index: u32, value: u64) -> Option<u64> {
         let cell = self.layout.cell(data, index)?;
         let now = cell.now();
@@ -65,24 +66,24 @@ impl Table {
         Some(before)
     }
 
-    /// A single value.
+    /// Reads the value at `cell`, without the estimate for unacknowledged cluster counts.
     pub fn value(&self, entry: &Entry, cell: Cell) -> u64 {
         cell.read(&entry.words(), cell.now())
     }
 
-    /// Replaces a single value.
+    /// Overwrites the value at `cell`.
     pub fn set_value(&self, entry: &Entry, cell: Cell, value: u64) {
         share::replace(self, &mut entry.words(), cell.now(), cell, value);
     }
 
-    /// Counts an event.
+    /// Counts one event and marks the entry as used.
     pub fn count_one(&self, entry: &Arc<Entry>, event: Event) {
         let now = Moment::now();
         self.count(entry, &[(event, 1)], now);
         self.touch_at(entry, now);
     }
 
-    /// Counts events in all that the table stores of their kind.
+    /// Adds events to every matching counter and rate that the table stores.
     pub(super) fn count<'e>(
         &self,
         entry: &Arc<Entry>,
@@ -104,7 +105,7 @@ impl Table {
         self.announce(entry);
     }
 
-    /// Remembers a server, by its name or address and its number.
+    /// Stores a server in the entry, by its name or address and its ID.
     pub fn bind(&self, entry: &Arc<Entry>, name: &str, id: u32) {
         let number = self.names.number(name);
         self.set(entry, Data::ServerKey, 0, number);
@@ -112,7 +113,7 @@ impl Table {
         self.touch(entry);
     }
 
-    /// The name or address of the server that an entry remembers.
+    /// Returns the name or address of the server stored in an entry.
     pub fn server(&self, entry: &Entry) -> Option<Arc<str>> {
         self.names.get(self.read(entry, Data::ServerKey, 0)?)
     }

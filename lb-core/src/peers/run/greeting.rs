@@ -1,4 +1,5 @@
-//! How peers greet each other: three lines from the one that connects, a status from the other.
+//! Handshake of the peers protocol: the connecting side sends three lines and receives a status
+//! code.
 
 use super::{HANDSHAKE, Peer, Section};
 use crate::connect::ConnectError;
@@ -8,22 +9,22 @@ use std::os::fd::OwnedFd;
 use std::task::Poll;
 use std::time::Instant;
 
-/// The longest greeting.
+/// Maximum size of a handshake message, in bytes.
 const LONGEST: usize = 1024;
 
-/// Why there is no session.
+/// Cause of a failed handshake.
 #[derive(Debug)]
 pub(super) enum Reason {
     Connection(ConnectError),
     Lost(Fail),
     Ended,
     Encryption,
-    /// The status that the peer has given, or got.
+    /// Error status code received from or sent to the peer.
     Refused(u16),
 }
 
 impl Reason {
-    /// As `show peers` has it.
+    /// Returns the status name printed by `show peers`.
     pub(super) fn status(&self) -> &'static str {
         match self {
             Self::Connection(_) => "CONN",
@@ -59,7 +60,8 @@ impl std::fmt::Display for Reason {
     }
 }
 
-/// Connects to a peer and greets it; gives the connection and what has come on it already.
+/// Connects to a peer and performs the handshake. Returns the connection and any bytes received
+/// after the handshake.
 pub(super) async fn call(section: &Section, peer: &Peer) -> Result<(Io, Vec<u8>), Reason> {
     let Some(address) = peer.address.clone() else { return Err(Reason::Ended) };
     let mut deadline = Deadline::default();
@@ -76,8 +78,10 @@ pub(super) async fn call(section: &Section, peer: &Peer) -> Result<(Io, Vec<u8>)
     }
 }
 
-/// Answers a peer that has connected; gives its number, the connection, and what has come on it already. `is_needless`: there is
-/// a better connection to that peer.
+/// Performs the handshake on an incoming connection. Returns the peer's index, the connection and
+/// any bytes received after the handshake.
+///
+/// The peer is rejected if the callback reports that a preferred connection to it exists.
 pub(super) async fn answer(
     section: &Section,
     socket: OwnedFd,
@@ -108,12 +112,12 @@ pub(super) async fn answer(
         }
         Err(status) => status,
     };
-    // Whether it hears why makes no difference.
+    // Best effort: the connection is rejected either way.
     let _ = io.write_all(format!("{status}\n").as_bytes(), &mut deadline).await;
     Err(Reason::Refused(status))
 }
 
-/// The number of the peer that greets. Err: the status that it gets.
+/// Validates the handshake lines and returns the peer's index, or the error status to send.
 fn judge(section: &Section, lines: &[String]) -> Result<usize, u16> {
     let [protocol, to, from] = lines else { return Err(501) };
     let version = protocol.strip_prefix("HAProxyS ").ok_or(501_u16)?;
@@ -127,7 +131,7 @@ fn judge(section: &Section, lines: &[String]) -> Result<usize, u16> {
     section.peers.iter().position(|peer| peer.name == name).ok_or(504)
 }
 
-/// So many lines, and what has come behind them.
+/// Reads `count` lines and returns them with any bytes that follow.
 async fn lines(io: &mut Io, count: usize, deadline: &mut Deadline) -> Result<(Vec<String>, Vec<u8>), Reason> {
     let mut buffer = Buffer::new(LONGEST);
     loop {

@@ -1,4 +1,5 @@
-//! What a `peers` section does: it gathers what this process changes in tables, and keeps a session with each peer.
+//! Runtime of a `peers` section: collects local table changes and maintains a session with each
+//! peer.
 
 mod greeting;
 mod session;
@@ -17,32 +18,32 @@ use std::time::{Duration, Instant};
 use tokio::sync::watch;
 use tokio::task::{JoinHandle, JoinSet};
 
-/// Peers are told of a change at once, but not more often than that.
+/// Minimum interval between batches of updates. An isolated change is sent immediately.
 const BATCH: Duration = Duration::from_millis(2);
-/// From one attempt to connect to the next.
+/// Delay before reconnecting after a failed attempt.
 const PAUSE: Duration = Duration::from_secs(5);
-/// The longest that a handshake may take.
+/// Maximum duration of a handshake.
 const HANDSHAKE: Duration = Duration::from_secs(5);
-/// How long others are asked for what they know before this process counts as knowing all.
+/// Time to wait for a peer to resync from before this process considers itself up to date.
 const LESSON: Duration = Duration::from_secs(5);
-/// Calls that come so soon after each other have crossed.
+/// Connections opened by both sides within this window count as simultaneous.
 const CROSSING: Duration = Duration::from_secs(2);
-/// How long a process that ends looks for its successor.
+/// Time for which a stopping process tries to reach its successor.
 const SUCCESSOR: Duration = Duration::from_secs(5);
-/// The longest that one call to the successor may take.
+/// Timeout of one connection attempt to the successor.
 const CALL: Duration = Duration::from_secs(1);
-/// From one such call to the next.
+/// Delay between connection attempts to the successor.
 const AGAIN: Duration = Duration::from_millis(100);
-/// Connections that may be greeted at once, besides two for each peer.
+/// Maximum number of concurrent handshakes, in addition to two tasks per peer.
 const GREETINGS: usize = 64;
 
-/// The changes of one table, the latest of each entry, by ascending numbers.
+/// Update log of one table: the latest change of each entry, ordered by update ID.
 struct Log {
     table: Arc<Table>,
-    /// The last number that was given.
+    /// Most recently assigned update ID.
     last: u64,
     entries: BTreeMap<u64, Arc<Entry>>,
-    /// The number under which an entry stands, by its place in memory.
+    /// Current update ID of each entry, keyed by the entry's memory address.
     numbers: HashMap<usize, u64>,
 }
 
@@ -51,7 +52,7 @@ impl Log {
         Self { table: Arc::clone(table), last: 0, entries: BTreeMap::new(), numbers: HashMap::new() }
     }
 
-    /// Notes what has changed; true: anything has.
+    /// Moves the table's pending changes into the log. Returns whether there were any.
     fn gather(&mut self) -> bool {
         let changes = self.table.changes();
         let any = !changes.is_empty();
@@ -63,7 +64,7 @@ impl Log {
             self.entries.insert(self.last, entry);
         }
         if self.entries.len() > 2 * self.table.used() + 1024 {
-            // Most of them are in the table no more.
+            // Most logged entries have left the table, so prune them.
             self.entries.retain(|_, entry| !entry.is_gone());
             let entries = &self.entries;
             self.numbers.retain(|_, number| entries.contains_key(number));
@@ -72,34 +73,34 @@ impl Log {
     }
 }
 
-/// The peer that teaches this process what it has missed.
+/// Progress of this process's initial resync from its peers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lesson {
-    /// Nobody yet, since then.
+    /// Waiting since this instant for a peer to resync from.
     Wanted(Instant),
-    /// A peer, by its number.
+    /// Resyncing from the peer with this index.
     From(usize),
-    /// All is known.
+    /// The resync is complete.
     Over,
 }
 
-/// What the sessions of a section share.
+/// State shared by all peer sessions of a section.
 struct Hub {
     section: Arc<Section>,
     logs: RefCell<Vec<Log>>,
     lesson: Cell<Lesson>,
-    /// The shards that peers have told all of, where each peer knows one.
+    /// Shards that have been fully resynced, if the peers are sharded.
     learned: RefCell<Vec<i32>>,
-    /// Peers that answered a resync request while they were not up to date themselves.
+    /// Peers that answered a resync request while not up to date themselves.
     partial: RefCell<Vec<usize>>,
-    /// The session with each peer, by a number of its own; 0: none.
+    /// ID of the current session with each peer; 0 if there is none.
     sessions: RefCell<Vec<u64>>,
-    /// When this process has called a peer with whom it talks.
+    /// Time at which this process opened its current outgoing session to each peer.
     called: RefCell<HashMap<usize, Instant>>,
-    /// The last change that each peer has confirmed, by table.
+    /// Last update ID acknowledged by each peer, per table.
     confirmed: RefCell<Vec<Vec<u64>>>,
     next: Cell<u64>,
-    /// Tells sessions that something has changed.
+    /// Wakes the sessions when there are new updates or the shared state changes.
     news: watch::Sender<()>,
 }
 
@@ -128,7 +129,7 @@ impl Hub {
         self.sessions.borrow().get(peer).copied().unwrap_or(0)
     }
 
-    /// Begins a session with a peer, and ends the one that there may be.
+    /// Registers a new session with a peer, superseding any existing one, and returns its ID.
     fn begin(&self, peer: usize) -> u64 {
         let number = self.next.replace(self.next.get() + 1);
         if let Some(session) = self.sessions.borrow_mut().get_mut(peer) {
@@ -138,7 +139,8 @@ impl Hub {
         number
     }
 
-    /// The peer and this process have called each other at once: the call of the one whose name comes first stays.
+    /// Returns whether the outgoing connection wins a simultaneous open. The connection from the
+    /// peer whose name sorts first is kept.
     fn keeps_own_call(&self, peer: usize) -> bool {
         let called = self.called.borrow().get(&peer).copied();
         let fresh = called.is_some_and(|called| called.elapsed() < CROSSING);
@@ -158,7 +160,7 @@ impl Hub {
         }
     }
 
-    /// A peer may know what this process has missed.
+    /// Returns whether the peer is still a useful source for a resync.
     fn may_teach(&self, peer: usize) -> bool {
         !self.partial.borrow().contains(&peer)
             && self.peer(peer).is_some_and(|peer| !self.learned.borrow().contains(&peer.shard))
@@ -168,7 +170,7 @@ impl Hub {
         self.peer(peer).is_some_and(|peer| peer.name == self.section.local)
     }
 
-    /// Records a partial resync and turns to the next peer, if one is left.
+    /// Records a partial resync and moves on to the next peer, if any is left.
     fn learned_partly(&self, peer: usize) {
         self.partial.borrow_mut().push(peer);
         let more = (0..self.section.peers.len()).any(|other| !self.is_local(other) && self.may_teach(other));
@@ -176,7 +178,8 @@ impl Hub {
         self.news.send_replace(());
     }
 
-    /// A peer has told all that it knows: of one shard only, where it has one; others are asked for theirs then.
+    /// Records a complete resync from a peer. If that peer holds only one shard, the resync
+    /// continues with the peers of other shards.
     fn learned(&self, peer: usize) {
         let shard = self.peer(peer).map_or(0, |peer| peer.shard);
         self.learned.borrow_mut().push(shard);
@@ -189,7 +192,7 @@ impl Hub {
         }
     }
 
-    /// All that others know is known here, or nobody was there to tell.
+    /// Returns whether the resync has finished, or timed out with no peer available.
     fn is_up_to_date(&self) -> bool {
         match self.lesson.get() {
             Lesson::Over => true,
@@ -198,7 +201,7 @@ impl Hub {
         }
     }
 
-    /// Talks with a peer until the connection ends.
+    /// Runs a session with a peer until the connection ends.
     async fn talk(&self, peer: usize, io: Io, rest: &[u8]) {
         let number = self.begin(peer);
         if let Some(peer) = self.peer(peer) {
@@ -219,13 +222,13 @@ impl Hub {
         self.end(peer, number);
     }
 
-    /// Connects to a peer again and again, where no session is.
+    /// Reconnects to a peer whenever there is no session with it.
     async fn keep(self: Rc<Self>, index: usize) {
         let mut told = false;
         loop {
             let mut news = self.news.subscribe();
             while self.session_of(index) != 0 {
-                // An error means that the section is over, and this task with it.
+                // This only fails once the section, and with it this task, has been dropped.
                 let _ = news.changed().await;
             }
             let Some(peer) = self.peer(index) else { return };
@@ -234,12 +237,13 @@ impl Hub {
                     if std::mem::take(&mut told) {
                         tracing::info!(peer = peer.name, "a peer is reached again");
                     }
-                    // The peer has called meanwhile: one of the two is too many, and both sides end the same.
+                    // If the peer has connected in the meantime, both sides drop the same one of
+                    // the two connections.
                     if self.session_of(index) == 0 || self.section.local < peer.name {
                         self.called.borrow_mut().insert(index, Instant::now());
                         self.talk(index, io, &rest).await;
                     }
-                    // Two that connect at once do not do so again.
+                    // A random delay keeps two peers from connecting simultaneously again.
                     tokio::time::sleep(Duration::from_millis(50 + fastrand::u64(..2000))).await;
                 }
                 Err(reason) => {
@@ -253,7 +257,7 @@ impl Hub {
         }
     }
 
-    /// Greets a peer that has connected.
+    /// Performs the handshake on an incoming connection and runs the session.
     async fn welcome(self: Rc<Self>, socket: OwnedFd) {
         match greeting::answer(&self.section, socket, |peer| self.keeps_own_call(peer)).await {
             Ok((index, io, rest)) => {
@@ -270,7 +274,7 @@ impl Hub {
     }
 }
 
-/// Serves a section for as long as it is in the plan.
+/// Runs a `peers` section until it is removed from the plan.
 async fn serve(section: Arc<Section>) {
     let incoming = section.incoming.lock().unwrap_or_else(PoisonError::into_inner).take();
     let Some(mut incoming) = incoming else { return };
@@ -286,7 +290,7 @@ async fn serve(section: Arc<Section>) {
     loop {
         tokio::select! {
             Some(socket) = incoming.recv() => {
-                // Past the limit the socket is closed at once.
+                // Above the limit, the socket is closed immediately.
                 if tasks.len() < 2 * section.peers.len() + GREETINGS {
                     tasks.spawn_local(crate::task::boxed_local(Rc::clone(&hub).welcome(socket)));
                 }
@@ -308,8 +312,8 @@ async fn serve(section: Arc<Section>) {
     }
 }
 
-/// Tells the process that takes over what the tables hold: that process listens where this one did. Where nobody listens there
-/// is no successor.
+/// Pushes the table contents to the successor process, which listens on this process's former peer
+/// address. Returns early if the connection fails, because there is then no successor.
 pub(crate) async fn hand_on(section: Arc<Section>) {
     let Some(index) = section.peers.iter().position(|peer| peer.name == section.local) else { return };
     let hub = Hub::new(Arc::clone(&section));
@@ -327,19 +331,20 @@ pub(crate) async fn hand_on(section: Arc<Section>) {
                 }
             }
             Ok(Err(greeting::Reason::Connection(_))) => return,
-            // This process may have taken its own call while it stopped to listen.
+            // Retry: this process may have accepted its own connection while closing its listener.
             Ok(Err(_)) | Err(_) => {}
         }
         tokio::time::sleep(AGAIN).await;
     }
 }
 
-/// The tasks of a plan's sections.
+/// Tasks that run the `peers` sections of a plan.
 #[derive(Default)]
 pub(crate) struct Sections(Vec<(Arc<Section>, JoinHandle<()>)>);
 
 impl Sections {
-    /// Starts the tasks of new ones on the calling thread's `LocalSet`, and ends those of others.
+    /// Spawns tasks for new sections on the calling thread's `LocalSet` and aborts those of removed
+    /// ones.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         self.0.retain(|(known, task)| {
             let stays = plan.peers.iter().any(|one| Arc::ptr_eq(one, known));

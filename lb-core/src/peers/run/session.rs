@@ -1,4 +1,5 @@
-//! A session between two peers: both tell what has changed, in messages of a class, a type and mostly a length.
+//! Session between two peers, which exchange table updates. Each message has a class, a type and
+//! usually a length.
 
 use super::{Hub, Lesson};
 use crate::net::{Buffer, Io};
@@ -10,28 +11,29 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
-/// A message is sent after so much silence, to be heard.
+/// Idle time after which a heartbeat is sent.
 const HEARTBEAT: Duration = Duration::from_secs(3);
-/// A peer that has said nothing for so long is gone.
+/// Time without input after which a peer is considered dead.
 const SILENCE: Duration = Duration::from_secs(5);
-/// Messages are written until they make so many bytes, then sent.
+/// Number of bytes to buffer before sending a batch of messages.
 const BATCH: usize = 16_384;
-/// The longest message that is taken.
+/// Maximum size of a received message, in bytes.
 const LONGEST: usize = 65_536;
 
-/// Classes of messages.
+/// Message classes.
 const CONTROL: u8 = 0;
 const ERROR: u8 = 1;
 const TABLES: u8 = 10;
 
-/// Messages of control.
+/// Control message types.
 const ASK: u8 = 0;
 const FINISHED: u8 = 1;
 const PARTIAL: u8 = 2;
 const CONFIRMED: u8 = 3;
 const ALIVE: u8 = 4;
 
-/// Messages about tables. Those with the next number leave it out; those with a time say how long an entry stays.
+/// Stick table message types. Incremental updates omit the update ID, which is the previous one
+/// plus 1. Timed updates carry the entry's remaining lifetime.
 const UPDATE: u8 = 0x80;
 const NEXT_UPDATE: u8 = 0x81;
 const DEFINE: u8 = 0x82;
@@ -40,33 +42,33 @@ const CONFIRM: u8 = 0x84;
 const TIMED: u8 = 0x85;
 const NEXT_TIMED: u8 = 0x86;
 
-/// Why a session has ended.
+/// Cause of a session's end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
-    /// The connection has ended.
+    /// The connection was closed or failed.
     Lost,
-    /// The peer was silent for too long.
+    /// The peer sent nothing within the timeout.
     Silent,
-    /// The peer has connected anew.
+    /// A newer session with the same peer superseded this one.
     Replaced,
-    /// The peer sent what makes no sense.
+    /// The peer sent a malformed message.
     Nonsense,
-    /// The peer has been taught all, and nothing more was wanted.
+    /// The peer confirmed the resync that was the session's only purpose.
     Taught,
 }
 
-/// A table as the peer has defined it.
+/// A table as defined by the remote peer.
 struct Theirs {
     definition: Definition,
-    /// The table of that name in this process.
+    /// Local table with the same name.
     table: Arc<Table>,
-    /// The number of the last change that came.
+    /// ID of the last update received.
     last: u32,
-    /// The peer is yet to hear that it came.
+    /// Whether the last update still needs to be acknowledged.
     owed: bool,
 }
 
-/// Where a lesson for the peer has come to.
+/// Progress of a full resync being sent to the peer.
 #[derive(Default)]
 struct Teaching {
     table: usize,
@@ -82,16 +84,16 @@ pub(super) struct Session<'h> {
     input: Buffer,
     out: Vec<u8>,
     sent: usize,
-    /// Messages of control that are to be sent.
+    /// Control messages waiting to be sent.
     control: Vec<u8>,
-    /// The table that was defined last, by its place.
+    /// Index of the table whose definition was sent last.
     defined: Option<usize>,
-    /// The last change that was sent, by table.
+    /// ID of the last update sent, per table.
     told: Vec<u64>,
     teaching: Option<Teaching>,
-    /// The session is for nothing but that.
+    /// Whether the session exists only to send a full resync.
     only_teaches: bool,
-    /// A resync was requested in this session.
+    /// Whether this side has requested a resync in this session.
     has_asked: bool,
     theirs: HashMap<u64, Theirs>,
     current: Option<u64>,
@@ -125,13 +127,14 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// The session ends once the peer knows all.
+    /// Makes the session end once the peer has confirmed a full resync.
     pub(super) fn teaching(mut self) -> Self {
         self.only_teaches = true;
         self
     }
 
-    /// Talks until the connection ends; `rest` has come already.
+    /// Runs the session until the connection ends. `rest` holds bytes already read during the
+    /// handshake.
     pub(super) async fn run(mut self, rest: &[u8]) -> End {
         self.input.fill(rest);
         let mut news = self.hub.news.subscribe();
@@ -166,7 +169,8 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// Ready when bytes have moved; false: the connection has ended.
+    /// Polls the connection for I/O. Yields true if any bytes were transferred and false if it has
+    /// closed.
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<bool> {
         let mut moved = false;
         if let Some(rest) = self.out.get(self.sent..).filter(|rest| !rest.is_empty())
@@ -188,7 +192,7 @@ impl<'h> Session<'h> {
         if moved { Poll::Ready(true) } else { Poll::Pending }
     }
 
-    /// Asks the peer for what this process has missed, if nobody else is asked.
+    /// Requests a resync from this peer, unless one from another peer is in progress.
     fn ask(&mut self) {
         if self.only_teaches {
             return;
@@ -198,14 +202,15 @@ impl<'h> Session<'h> {
         {
             self.hub.lesson.set(Lesson::From(self.peer));
         } else if self.has_asked || !self.hub.is_local(self.peer) {
-            // The previous process is asked in any case: it has entries that no other peer received.
+            // Always resync from the previous local process: it has entries that no other peer
+            // received.
             return;
         }
         self.has_asked = true;
         self.control.extend([CONTROL, ASK]);
     }
 
-    /// Takes the messages that have come whole.
+    /// Processes all complete messages in the input buffer.
     fn listen(&mut self) -> Result<(), End> {
         loop {
             let [class, kind, rest @ ..] = self.input.filled() else { return Ok(()) };
@@ -217,7 +222,7 @@ impl<'h> Session<'h> {
             }
             let mut body = rest;
             let Some(length) = take(&mut body) else {
-                // No length takes more.
+                // A valid encoded length is shorter than 11 bytes.
                 return if rest.len() < 11 { Ok(()) } else { Err(End::Nonsense) };
             };
             let length = usize::try_from(length).unwrap_or(usize::MAX);
@@ -233,7 +238,7 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// Takes a message of control.
+    /// Handles a control or error message.
     fn heed(&mut self, class: u8, kind: u8) -> Result<(), End> {
         match (class, kind) {
             (CONTROL, ASK) => self.teaching = Some(Teaching::default()),
@@ -254,12 +259,12 @@ impl<'h> Session<'h> {
         Ok(())
     }
 
-    /// Takes a message about a table; none: it makes no sense.
+    /// Handles a stick table message. Returns `None` if it is malformed.
     fn take_message(&mut self, kind: u8, mut body: &[u8]) -> Option<()> {
         let body = &mut body;
         match kind {
             DEFINE => {
-                // What is not known here is passed over.
+                // Skip updates for unsupported definitions and unknown tables.
                 let Some(definition) = Definition::parse(body) else {
                     self.current = None;
                     return Some(());
@@ -269,7 +274,8 @@ impl<'h> Session<'h> {
                     self.current = None;
                     return Some(());
                 };
-                // A table has one number at a time, so there are never more definitions than tables.
+                // A table has only one remote ID at a time, which bounds the definitions by the
+                // number of tables.
                 self.theirs.retain(|id, one| *id == definition.id || !Arc::ptr_eq(&one.table, table));
                 let table = Arc::clone(table);
                 let (id, last) = (definition.id, self.theirs.get(&definition.id).map_or(0, |one| one.last));
@@ -298,7 +304,8 @@ impl<'h> Session<'h> {
         Some(())
     }
 
-    /// The peer has all changes up to that number, of which the lower half was sent.
+    /// Records that the peer has acknowledged all updates up to `number`, the low 32 bits of an
+    /// update ID.
     fn confirm(&self, table: usize, number: u32) {
         let Some(told) = self.told.get(table) else { return };
         let behind = (*told as u32).wrapping_sub(number);
@@ -308,7 +315,7 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// Writes what there is to say, as much as is sent at once.
+    /// Fills the output buffer with the next batch of messages.
     fn speak(&mut self) {
         self.out.clear();
         self.sent = 0;
@@ -327,7 +334,7 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// Tells all that tables hold.
+    /// Writes the next batch of a full resync.
     fn teach(&mut self, mut teaching: Teaching) {
         while self.out.len() < BATCH {
             let Some(table) = self.hub.section.tables.get(teaching.table).cloned() else {
@@ -339,7 +346,8 @@ impl<'h> Session<'h> {
                 match table.entries_of(teaching.part) {
                     Some(entries) => {
                         if teaching.part == 0 {
-                            // What changes from now on is told afterwards.
+                            // Changes made from now on are sent as regular updates after the
+                            // resync.
                             let last = self.hub.logs.borrow().get(teaching.table).map_or(0, |log| log.last);
                             self.told.iter_mut().skip(teaching.table).take(1).for_each(|told| *told = last);
                         }
@@ -360,7 +368,7 @@ impl<'h> Session<'h> {
         self.teaching = Some(teaching);
     }
 
-    /// Tells what has changed since.
+    /// Writes the updates that have not been sent to the peer yet.
     fn tell(&mut self) {
         let hub = self.hub;
         for (index, log) in hub.logs.borrow().iter().enumerate() {
@@ -382,7 +390,7 @@ impl<'h> Session<'h> {
         }
     }
 
-    /// The peer is to hear of an entry.
+    /// Returns whether the entry belongs to the peer's shard and must be sent to it.
     fn is_told(&self, table: &Table, entry: &Entry) -> bool {
         let shard = self.hub.peer(self.peer).map_or(0, |peer| peer.shard);
         shard == 0 || table.shard(entry) == shard
