@@ -1,15 +1,15 @@
-//! `balance first`: the server with the lowest id that has room.
+//! `balance first`: selects the server with the lowest id that has capacity.
 
 use super::table::Table;
 use crate::server::Server;
 use std::sync::Arc;
 
-/// Puts the members in the order of their ids.
+/// Sorts the table's members by server id.
 pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>]) {
     table.members.sort_by_key(|member| servers.get(member.index as usize).map(|server| server.id));
 }
 
-/// The first member that has room and is not `avoid`; `avoid` if it alone has room.
+/// Returns the first server with capacity, using `avoid` only as a last resort.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],

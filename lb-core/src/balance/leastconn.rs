@@ -1,12 +1,13 @@
-//! `balance leastconn`: the fewest requests for its weight, the longest unused of equals.
+//! `balance leastconn`: selects the lowest load relative to weight. Ties go to the least recently
+//! used server.
 
 use super::table::Table;
 use crate::server::Server;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// The least loaded member that has room, in its queue included where that is bounded, and is not `avoid`; `avoid` if it
-/// alone has room.
+/// Returns the least loaded server with capacity, using `avoid` only as a last resort. Capacity
+/// includes the server's queue if `maxqueue` is set.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],
@@ -26,7 +27,7 @@ pub(super) fn pick<'a>(
             avoided = Some(server);
             continue;
         }
-        // An idle server is idle whatever its weight.
+        // Idle servers rank equally, regardless of weight.
         let share = if load == 0 {
             0
         } else {

@@ -1,7 +1,8 @@
-//! Which server takes a request (manual 4.2 "balance", "hash-type").
+//! Load-balancing algorithms (manual 4.2 "balance", "hash-type").
 //!
-//! An algorithm works on a [`Table`]: the servers that may be chosen now with what it prepared from their weights.
-//! The table is made anew when a server's weight or state has changed; choosing from it takes no lock.
+//! An algorithm works on a [`Table`]: the eligible servers plus data precomputed from their
+//! weights. The table is rebuilt when a server's weight or state changes; selecting from it is
+//! lock-free.
 
 mod first;
 mod hash;
@@ -25,27 +26,28 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use table::Table;
 
-/// An algorithm with its state, for the servers of one backend.
+/// A backend's load-balancing algorithm and its state.
 #[derive(Debug)]
 pub struct Balance {
     algorithm: Algorithm,
     /// `option allbackups`.
     all_backups: bool,
-    /// `hash-balance-factor`, in percent; 0: none.
+    /// `hash-balance-factor`, in percent; 0 disables it.
     balance_factor: u32,
     table: ArcSwap<Table>,
-    /// Where the round-robin walk stands.
+    /// Current position in the round-robin schedule.
     cursor: AtomicU32,
 }
 
-/// What was chosen.
+/// Result of selecting a server.
 #[derive(Debug)]
 pub enum Choice {
-    /// This one.
+    /// The selected server.
     Server(Arc<Server>),
-    /// All that might are at their limit: the request waits in the backend's queue.
+    /// All eligible servers are at their connection limit, so the request must wait in the
+    /// backend's queue.
     Full,
-    /// No server may take requests.
+    /// No server is available.
     Nobody,
 }
 
@@ -60,11 +62,12 @@ enum Algorithm {
 }
 
 impl Balance {
-    /// The algorithm that a proxy's `balance` and `hash-type` lines name, for its servers. `expr` computes the key of
-    /// `balance hash EXPR` and is ignored for others. Without a `balance` line it is `random`, as since HAProxy 3.3.
+    /// Creates the balancer configured by a proxy's `balance` and `hash-type` directives. `expr`
+    /// computes the key for `balance hash EXPR` and is otherwise ignored. The default is `random`,
+    /// as in HAProxy 3.3 and later.
     ///
     /// # Errors
-    /// What the line asks for and this build does not do, or an argument that means nothing.
+    /// Fails on an unsupported algorithm or an invalid argument.
     pub fn new(proxy: &model::Proxy, servers: &[Arc<Server>], expr: Option<KeyFn>) -> Result<Self, String> {
         let algorithm = match &proxy.balance {
             Some(line) => Algorithm::parse(line, proxy, expr)?,
@@ -88,7 +91,8 @@ impl Balance {
         Ok(balance)
     }
 
-    /// Chooses a server for a request, other than `avoid` unless there is no other; none when there is none with room.
+    /// Selects a server for a request, using `avoid` only as a last resort. Returns `None` if no
+    /// server has capacity.
     pub fn pick(
         &self,
         servers: &[Arc<Server>],
@@ -101,7 +105,8 @@ impl Balance {
         }
     }
 
-    /// The hash of the request's key; none where the algorithm does not hash or the request has no such key.
+    /// Hashes the request's key. Returns `None` if the algorithm is not hash-based or the request
+    /// lacks the key.
     pub fn hash(&self, exchange: &Exchange) -> Option<u32> {
         match &self.algorithm {
             Algorithm::Hash { key, placement } => key.hash(exchange, &placement.function),
@@ -109,7 +114,8 @@ impl Balance {
         }
     }
 
-    /// [`Balance::pick`] on its parts, telling full servers from none.
+    /// Like [`Balance::pick`], but takes the hash as a closure and distinguishes full servers from
+    /// no servers.
     pub fn choose(
         &self,
         servers: &[Arc<Server>],
@@ -125,7 +131,8 @@ impl Balance {
         if table.members.is_empty() {
             return Choice::Nobody;
         }
-        // Requests that wait go first where a queue means that all servers are full.
+        // With these algorithms a non-empty queue means that all servers are full, so queued
+        // requests go first.
         let in_turn =
             matches!(self.algorithm, Algorithm::RoundRobin | Algorithm::StaticRoundRobin | Algorithm::First);
         if in_turn && farm.waiting() > 0 && !farm.all_wait() {
@@ -146,7 +153,8 @@ impl Balance {
         chosen.map_or(Choice::Full, |server| Choice::Server(server.clone()))
     }
 
-    /// True when weights may change while it runs; else only 0 % and 100 % of the configured one are possible.
+    /// Returns whether weights may change at run time. Static algorithms allow only 0% and 100% of
+    /// the configured weight.
     pub fn is_dynamic(&self) -> bool {
         match &self.algorithm {
             Algorithm::StaticRoundRobin => false,
@@ -155,12 +163,12 @@ impl Balance {
         }
     }
 
-    /// Another choice for the same request may be another server.
+    /// Returns whether selecting again for the same request may yield a different server.
     pub(crate) fn spreads(&self) -> bool {
         !matches!(self.algorithm, Algorithm::Hash { .. })
     }
 
-    /// The algorithm's name, as statistics print it (`algo`).
+    /// Returns the algorithm's name for the `algo` statistics column.
     pub fn name(&self) -> &'static str {
         match &self.algorithm {
             Algorithm::RoundRobin => "roundrobin",
@@ -172,7 +180,8 @@ impl Balance {
         }
     }
 
-    /// The servers that could be used: active ones, backup ones, and the weight of those that are in use.
+    /// Returns the number of usable active servers, the number of usable backup servers and the
+    /// total weight of those in use.
     pub fn in_use(&self, servers: &[Arc<Server>]) -> (u32, u32, u32) {
         let usable = |backup: bool| {
             servers.iter().filter(move |server| server.config.backup == backup && server.usable()).zip(1u32..)
@@ -191,7 +200,8 @@ impl Balance {
         (active, backup, weight)
     }
 
-    /// A chosen server that is full has the request wait in its own queue, not in the backend's.
+    /// Returns whether a request for a full server waits in that server's queue instead of the
+    /// backend's.
     pub(crate) fn queues_on_server(&self) -> bool {
         matches!(self.algorithm, Algorithm::Hash { .. } | Algorithm::LeastConnections)
     }

@@ -1,4 +1,4 @@
-//! `balance random(DRAWS)`: the least loaded of a few drawn by weight.
+//! `balance random(DRAWS)`: selects the least loaded of a few weighted random draws.
 
 use super::table::Table;
 use crate::server::Server;
@@ -7,10 +7,10 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Draws without an argument.
+/// Number of draws when `random` has no argument.
 pub(super) const DEFAULT_DRAWS: u32 = 2;
 
-/// The argument of `random(DRAWS)`.
+/// Parses the argument of `random(DRAWS)`.
 pub(super) fn draws(args: &[String]) -> Result<u32, String> {
     match args.first() {
         None => Ok(DEFAULT_DRAWS),
@@ -20,7 +20,8 @@ pub(super) fn draws(args: &[String]) -> Result<u32, String> {
     }
 }
 
-/// Draws members other than `avoid` and takes the least loaded for its weight; none when that one is full.
+/// Draws servers other than `avoid` and returns the one with the lowest load relative to its
+/// weight, or `None` if that server is full.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],
@@ -28,7 +29,7 @@ pub(super) fn pick<'a>(
     avoid: Option<&Server>,
 ) -> Option<&'a Arc<Server>> {
     let mut best: Option<&Arc<Server>> = None;
-    // Of one alone the first draw is as good as any.
+    // With a single server, further draws cannot change the result.
     let draws = if table.members.len() > 1 { draws } else { draws.min(1) };
     for _ in 0..draws {
         let drawn = draw(table, servers, avoid)?;
@@ -40,14 +41,15 @@ pub(super) fn pick<'a>(
     best.filter(|server| server.has_room())
 }
 
-/// The load of `server`, scaled by the weight of `other` so that two servers compare without a division.
+/// Returns the load of `server` scaled by the weight of `other`, so that two servers can be
+/// compared without a division.
 fn load(server: &Server, other: &Server) -> u64 {
     let load = server.served.load(Ordering::Relaxed) + server.queued.load(Ordering::Relaxed);
     u64::from(load) * u64::from(other.weight.load(Ordering::Relaxed)) * u64::from(other.warmth())
 }
 
 fn draw<'a>(table: &Table, servers: &'a [Arc<Server>], avoid: Option<&Server>) -> Option<&'a Arc<Server>> {
-    // The upper half of the product is below the length, and as evenly spread as a remainder.
+    // Multiply-shift maps the random number to `0..len` as uniformly as a modulo would.
     let start = (u128::from(number()) * table.slots.len() as u128) >> 64;
     let (before, after) = table.slots.split_at_checked(usize::try_from(start).ok()?)?;
     let mut walk = after.iter().chain(before).filter_map(|index| servers.get(*index as usize));
@@ -60,7 +62,7 @@ fn draw<'a>(table: &Table, servers: &'a [Arc<Server>], avoid: Option<&Server>) -
     }
 }
 
-/// A random number, unpredictable enough for spreading load (SplitMix64, seeded per thread).
+/// Returns a non-cryptographic random number (SplitMix64, seeded per thread).
 fn number() -> u64 {
     thread_local! {
         static STATE: Cell<u64> = Cell::new(RandomState::new().hash_one(0));

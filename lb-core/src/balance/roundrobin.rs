@@ -1,4 +1,5 @@
-//! `balance roundrobin`: in turns, by weight, as evenly spread as can be.
+//! `balance roundrobin`: weighted round robin, with each server's turns spread as evenly as
+//! possible.
 
 use super::table::Table;
 use crate::server::Server;
@@ -7,30 +8,32 @@ use std::collections::BinaryHeap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// A server between two turns; the order of fields is the order of service.
+/// A server waiting for its next turn. The field order defines the scheduling priority.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Due {
-    /// The turn from which on it is due.
+    /// Earliest turn at which the server is due.
     turn: u32,
-    /// How far that is before the exact fraction, in parts of its weight; negative.
+    /// Tie-breaker derived from the rounding error of `turn`, in units of `1/weight`; always
+    /// negative.
     lag: i64,
-    /// The last turn: the longest unserved goes first.
+    /// The server's previous turn, so that the least recently served one wins ties.
     served: u32,
-    /// What rounding has left over of the interval between two turns.
+    /// Accumulated remainder from dividing the total weight by this server's weight.
     remainder: u32,
-    /// Turns that it still has in this period.
+    /// Turns remaining for this server in the current period.
     left: u32,
     index: u32,
     weight: u32,
 }
 
-/// A period of turns for servers (index, weight): each as often as its weight, in the order that HAProxy's gives.
+/// Builds one period of the schedule from `(index, weight)` pairs. Each server appears `weight`
+/// times, in the same order as in HAProxy.
 ///
-/// A server of weight `w` among a total of `W` is due every `W/w` turns after its first. The servers that have not had
-/// a turn yet start, heaviest first, whenever none is due.
+/// After its first turn, a server with weight `w` out of a total of `W` is due every `W/w` turns.
+/// Whenever no server is due, the heaviest one that has not had a turn starts.
 pub(super) fn schedule(weights: &[(u32, u32)]) -> Vec<u32> {
     let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
-    // Stable, then popped from the back: heaviest first, equals in file order.
+    // Stable sort, reversed for `pop`: heaviest first, equal weights in configuration order.
     let mut fresh = weights.to_vec();
     fresh.sort_by_key(|(_, weight)| Reverse(*weight));
     fresh.reverse();
@@ -57,7 +60,7 @@ pub(super) fn schedule(weights: &[(u32, u32)]) -> Vec<u32> {
         next.lag = i64::from(next.remainder) - i64::from(next.weight);
         next.served = turn;
         next.left -= 1;
-        // Rounding must not give it more than its weight.
+        // Rounding must not give a server more turns than its weight.
         if next.left > 0 {
             waiting.push(Reverse(next));
         }
@@ -65,7 +68,7 @@ pub(super) fn schedule(weights: &[(u32, u32)]) -> Vec<u32> {
     turns
 }
 
-/// The next in turn that has room and is not `avoid`; `avoid` if it alone has room.
+/// Returns the next scheduled server with capacity, using `avoid` only as a last resort.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],
@@ -87,7 +90,8 @@ pub(super) fn pick<'a>(
             continue;
         }
         if step > 0 {
-            // The walk goes on from here, unless another thread has moved it on already.
+            // Advance the cursor past the skipped slots, unless another thread has already moved
+            // it.
             let from = start.wrapping_add(1);
             let to = from.wrapping_add(step);
             let _ = cursor.compare_exchange(from, to, Ordering::Relaxed, Ordering::Relaxed);

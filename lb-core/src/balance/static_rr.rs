@@ -1,4 +1,4 @@
-//! `balance static-rr`, and the map that hashing and drawing look servers up in.
+//! `balance static-rr`, and the server map that hash-based and random balancing also use.
 
 use super::Balance;
 use super::table::{Table, gcd};
@@ -7,8 +7,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 use std::sync::Arc;
 
-/// Fills the table's slots. For algorithms whose weights are fixed these are the configured ones, in their
-/// smallest whole proportion over all servers of the backend; for others the weights of now.
+/// Fills the table's slots. Static algorithms use the configured weights, divided by their GCD over
+/// all servers of the backend; dynamic algorithms use the current weights.
 pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Balance) {
     let weights = if balance.is_dynamic() {
         table.weights()
@@ -18,15 +18,16 @@ pub(super) fn arrange(table: &mut Table, servers: &[Arc<Server>], balance: &Bala
         table
             .members
             .iter()
-            // A server whose line says weight 0 and that was given one since has the smallest share.
+            // A server configured with weight 0 and raised at run time gets the smallest share.
             .map(|member| (member.index, (configured(member.index) / divisor).max(1)))
             .collect()
     };
     table.slots = map(&weights);
 }
 
-/// A map of as many places as the sum of weights: each place goes to the server with the most places outstanding, the first
-/// of equals. A server has one at first, and another whenever its share of the places so far is one more.
+/// Builds a map with one slot per unit of weight. Each slot goes to the server with the most
+/// credits, the first one on ties. A server starts with one credit and gains another whenever its
+/// proportional share of the slots so far grows by one.
 fn map(weights: &[(u32, u32)]) -> Vec<u32> {
     let total: u64 = weights.iter().map(|(_, weight)| u64::from(*weight)).sum();
     let share = |at: usize, nth: u64| {
@@ -61,7 +62,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Counts shares for every server at every place.
+    /// Naive reference implementation that recomputes every server's share for every slot.
     fn walked(weights: &[(u32, u32)]) -> Vec<u32> {
         let total: u32 = weights.iter().map(|(_, weight)| weight).sum();
         let mut taken = vec![0; weights.len()];

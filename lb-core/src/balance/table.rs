@@ -1,4 +1,4 @@
-//! What an algorithm chooses from.
+//! Snapshot of the servers that a balancing algorithm selects from.
 
 use crate::clock;
 use crate::server::Server;
@@ -6,37 +6,37 @@ use crate::server::slowstart::STEPS;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// The servers that may be chosen, and what an algorithm prepared from them.
+/// The eligible servers and the data that an algorithm precomputed from them.
 #[derive(Debug, Default)]
 pub(super) struct Table {
-    /// The farm's count of changes when this was made.
+    /// The server pool's change counter when this table was built.
     pub(super) changes: u64,
-    /// The servers in use, in file order: active ones, else backups.
+    /// Servers in use, in configuration order: the active ones, or the backups if there are none.
     pub(super) members: Vec<Member>,
-    /// Members in the order of turns, each as often as its weight has it: indices into the backend's servers.
+    /// Weighted schedule of the members, as indices into the backend's servers.
     pub(super) slots: Vec<u32>,
-    /// What weights are multiplied by, so that those that warm up may have a part of theirs.
+    /// Factor applied to all weights, so that servers in slow start can have a fraction of theirs.
     pub(super) scale: u32,
-    /// While some server warms up: when the weights are others, in milliseconds since the start of the process.
+    /// During a slow start: time of the next weight change, in milliseconds since process start.
     pub(super) until: Option<u64>,
-    /// Consistent hashing: points of a ring of 2^32 in ascending order, with indices into the backend's servers.
+    /// Consistent hashing ring: `(point, server index)` pairs, sorted by point.
     pub(super) ring: Vec<(u32, u32)>,
 }
 
-/// A server that may be chosen.
+/// A server that is eligible for selection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Member {
     /// The index among the backend's servers.
     pub(super) index: u32,
-    /// The weight now, at least 1, times the table's scale.
+    /// The current weight (at least 1) multiplied by the table's scale.
     pub(super) weight: u32,
 }
 
 impl Table {
-    /// The members of `servers` as they are now; nothing else is prepared. `dynamic`: weights may change, so that those
-    /// that warm up get a part of theirs.
+    /// Builds a table of the currently eligible servers, without algorithm-specific data. Slow
+    /// start reduces weights only if `dynamic` is set.
     pub(super) fn of(servers: &[Arc<Server>], all_backups: bool, dynamic: bool) -> Self {
-        // Read before the states, so that a change in between makes another table.
+        // Read before the server states, so that a concurrent change triggers another rebuild.
         let changes = servers.first().map_or(0, |server| server.farm.changes());
         let usable = |backup: bool| {
             servers.iter().zip(0u32..).filter_map(move |(server, index)| {
@@ -66,14 +66,14 @@ impl Table {
         Self { changes, members, scale, until, ..Self::default() }
     }
 
-    /// Indices and weights, divided by their greatest common divisor.
+    /// Returns `(index, weight)` pairs, with the weights divided by their greatest common divisor.
     pub(super) fn weights(&self) -> Vec<(u32, u32)> {
         let divisor = self.members.iter().fold(0, |divisor, member| gcd(divisor, member.weight)).max(1);
         self.members.iter().map(|member| (member.index, member.weight / divisor)).collect()
     }
 }
 
-/// The greatest common divisor; of 0 and n it is n.
+/// Returns the greatest common divisor; `gcd(0, n)` is `n`.
 pub(super) fn gcd(a: u32, b: u32) -> u32 {
     if b == 0 { a } else { gcd(b, a % b) }
 }

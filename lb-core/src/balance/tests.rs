@@ -15,7 +15,7 @@ fn balance(algorithm: &'static str, args: &[&str]) -> model::Balance {
     }
 }
 
-/// A balancer and servers `s1`, `s2`, ... of those weights.
+/// Creates a balancer and servers `s1`, `s2`, ... with the given weights.
 fn farm(
     algorithm: &'static str,
     args: &[&str],
@@ -42,7 +42,7 @@ fn turns(algorithm: &'static str, weights: &[u32], count: usize) -> String {
     (0..count).map(|_| choose(&balance, &servers, None).unwrap().name[1..].to_owned()).collect()
 }
 
-/// The orders that haproxy 2.6.12 gives.
+/// The expected sequences were recorded from HAProxy 2.6.12.
 #[test]
 fn turns_are_haproxys() {
     for (weights, roundrobin, static_rr) in [
@@ -70,8 +70,8 @@ fn turns_are_haproxys() {
     }
 }
 
-/// Placements recorded from haproxy 2.6.12 with servers of weights 1, 2, 3:
-/// algorithm and hash-type, target, header, source address, server.
+/// Replays hash placements recorded from HAProxy 2.6.12 with server weights 1, 2 and 3. Columns:
+/// algorithm and hash type, target, header, source address, server.
 #[test]
 fn placements_are_haproxys() {
     let record = include_str!("testdata/placements-2.6.12.tsv");
@@ -249,7 +249,8 @@ fn without_a_line_it_draws() {
 }
 
 proptest! {
-    /// Over whole periods each server has exactly its share, and never two turns fewer or more than it on the way.
+    /// Each server gets exactly its share over whole periods, and stays close to it within a
+    /// period.
     #[test]
     fn shares_are_exact(weights in prop::collection::vec(1u32..=20, 1..6), stat in any::<bool>()) {
         let (balance, servers) =
@@ -266,7 +267,7 @@ proptest! {
         prop_assert_eq!(counts, weights.iter().map(|weight| 3 * weight).collect::<Vec<_>>());
     }
 
-    /// Drawing follows the weights, roughly.
+    /// Random selection is approximately proportional to the weights.
     #[test]
     fn draws_follow_weights(weights in prop::collection::vec(1u32..=5, 2..5)) {
         let (balance, servers) = farm("random", &["1"], model::HashType::default(), &weights);
@@ -281,7 +282,8 @@ proptest! {
         }
     }
 
-    /// Whatever happens to servers, one that is not usable is never chosen, and one that is, is found.
+    /// After any sequence of state changes, only usable servers are selected, and one is found if
+    /// any exists.
     #[test]
     fn only_usable_servers(
         steps in prop::collection::vec((0usize..4, 0u8..6, any::<u32>()), 1..60),
@@ -308,7 +310,8 @@ proptest! {
     }
 }
 
-/// `hash-key addr`: proxies that name the same servers in another order send a key to the same address.
+/// With `hash-key addr`, proxies that list the same servers in a different order send a key to the
+/// same address.
 #[test]
 fn servers_are_known_by_where_they_are() {
     let addresses: Vec<std::net::SocketAddr> =

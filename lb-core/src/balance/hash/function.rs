@@ -1,6 +1,7 @@
-//! Hash functions of `hash-type`. Their values decide which server a key goes to, so they are HAProxy's, bit for bit.
+//! Hash functions of `hash-type`. They determine server selection, so they must match HAProxy's bit
+//! for bit.
 
-/// A function with its modifier.
+/// A hash function with its optional `avalanche` modifier.
 #[derive(Debug)]
 pub(crate) struct Function {
     digest: fn(&[u8]) -> u32,
@@ -8,7 +9,7 @@ pub(crate) struct Function {
 }
 
 impl Function {
-    /// The function of that name.
+    /// Selects a hash function by its `hash-type` name.
     pub(super) fn new(name: &str, avalanche: bool) -> Result<Self, String> {
         let digest = match name {
             "sdbm" => sdbm,
@@ -25,12 +26,12 @@ impl Function {
         Ok(Self { digest, avalanche })
     }
 
-    /// The hash of a key.
+    /// Hashes a key and applies the modifier.
     pub(crate) fn of(&self, key: &[u8]) -> u32 {
         self.finish((self.digest)(key))
     }
 
-    /// The modifier alone, for keys that are numbers already.
+    /// Applies only the `avalanche` modifier, for keys that are already numbers.
     pub(crate) fn finish(&self, hash: u32) -> u32 {
         if self.avalanche { avalanche(hash) } else { hash }
     }
@@ -41,12 +42,12 @@ fn sdbm(key: &[u8]) -> u32 {
     key.iter().fold(0u32, |hash, byte| hash.wrapping_mul(65599).wrapping_add(u32::from(*byte)))
 }
 
-/// Bernstein's: h = c + 33 h, from 5381.
+/// Bernstein's hash: h = c + 33 h, starting from 5381.
 fn djb2(key: &[u8]) -> u32 {
     key.iter().fold(5381u32, |hash, byte| hash.wrapping_mul(33).wrapping_add(u32::from(*byte)))
 }
 
-/// Tarreau's rotating pair of words, made for short keys.
+/// Willy Tarreau's wt6 hash, which rotates two words and is designed for short keys.
 fn wt6(key: &[u8]) -> u32 {
     let (mut a, mut b): (u32, u32) = (0xa53c_965a, 0x5ca6_953a);
     let (mut left, mut right) = (6, 18);
@@ -69,7 +70,7 @@ fn crc32(key: &[u8]) -> u32 {
     })
 }
 
-/// `none`: the key is a decimal number itself; what follows it is ignored.
+/// Implements `none`: parses the key as a decimal number and ignores trailing characters.
 fn number(key: &[u8]) -> u32 {
     let (negative, digits) = match key {
         [b'-', rest @ ..] => (true, rest),
@@ -80,7 +81,7 @@ fn number(key: &[u8]) -> u32 {
         .iter()
         .take_while(|byte| byte.is_ascii_digit())
         .fold(0u64, |value, digit| value.wrapping_mul(10).wrapping_add(u64::from(digit - b'0')));
-    // The low half decides the place, as in HAProxy.
+    // Only the low 32 bits select the server, as in HAProxy.
     (if negative { value.wrapping_neg() } else { value }) as u32
 }
 

@@ -1,4 +1,5 @@
-//! From a key to a server: hash functions, the map and the ring (manual 4.2 "hash-type").
+//! Maps a key to a server: hash functions, map-based and consistent hashing (manual 4.2
+//! "hash-type").
 
 mod function;
 mod ring;
@@ -10,7 +11,7 @@ use crate::server::Server;
 use haproxy_cfg_parser::model;
 use std::sync::Arc;
 
-/// A `hash-type` line.
+/// Hashing method and function configured by `hash-type`.
 #[derive(Debug)]
 pub(super) struct Placement {
     pub(super) consistent: bool,
@@ -18,23 +19,24 @@ pub(super) struct Placement {
 }
 
 impl Placement {
-    /// What a `hash-type` line says.
+    /// Creates the placement for a `hash-type` directive.
     pub(super) fn new(line: model::HashType) -> Result<Self, String> {
-        // `hash-type consistent` without a function means sdbm with avalanche; `consistent sdbm` means without.
+        // `hash-type consistent` without a function implies sdbm with avalanche; an explicit `sdbm`
+        // has no avalanche.
         let avalanche = line.avalanche || (line.consistent && line.function.is_none());
         let function = Function::new(line.function.unwrap_or("sdbm"), avalanche)?;
         Ok(Self { consistent: line.consistent, function })
     }
 
-    /// Prepares the table beyond its map.
+    /// Adds the hash ring to the table if hashing is consistent.
     pub(super) fn arrange(&self, table: &mut Table, servers: &[Arc<Server>]) {
         if self.consistent {
             table.ring = ring::points(table, servers);
         }
     }
 
-    /// The server of a hash. Only the ring can step aside for `avoid` or for a server that is loaded beyond
-    /// `balance_factor` percent of the average.
+    /// Returns the server for `hash`. Only consistent hashing can skip `avoid` or a server loaded
+    /// beyond `balance_factor` percent of the average.
     pub(super) fn pick<'a>(
         &self,
         table: &Table,

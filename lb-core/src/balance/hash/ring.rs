@@ -9,13 +9,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use xxhash_rust::xxh32::xxh32;
 
-/// Points per unit of weight.
+/// Ring points per unit of weight.
 const SCALE: u32 = 16;
-/// Points of one server at the largest weight: ids are that far apart.
+/// Ring points of a server at the maximum weight, and so the spacing between consecutive server
+/// ids.
 const RANGE: u32 = 256 * SCALE;
 
-/// The points of all members, ascending. They depend on a server's key and weight only, so that the coming and
-/// going of others moves no key between those that stay.
+/// Returns the sorted ring points of all members. A server's points depend only on its key and
+/// weight, so adding or removing a server moves no keys between the others.
 pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> {
     let mut ring = Vec::new();
     for member in &table.members {
@@ -30,8 +31,9 @@ pub(super) fn points(table: &Table, servers: &[Arc<Server>]) -> Vec<(u32, u32)> 
     ring
 }
 
-/// Where a server's points begin: by its id, or by where it is (`hash-key`), so that proxies whose files name servers in
-/// another order agree. One without an address has its id.
+/// Returns the seed of a server's ring points. With `hash-key` it derives from the address, so that
+/// proxies that list servers in a different order agree; otherwise, or without an address, from the
+/// id.
 fn base(server: &Server) -> u32 {
     let by_id = server.id.wrapping_mul(RANGE);
     match (server.config.hash_key, server.address()) {
@@ -50,7 +52,8 @@ fn by_address(ip: IpAddr, seed: u32) -> u32 {
     }
 }
 
-/// The server of the point nearest to `hash`; from there on, the first that is not `avoid` and not overloaded.
+/// Walks the ring from the point nearest to `hash` and returns the first server that is neither
+/// `avoid` nor overloaded.
 pub(super) fn pick<'a>(
     table: &Table,
     servers: &'a [Arc<Server>],
@@ -79,7 +82,7 @@ pub(super) fn pick<'a>(
     fallback
 }
 
-/// `hash-balance-factor`: how many requests each server may have just now.
+/// Current per-server request limits under `hash-balance-factor` (bounded-load consistent hashing).
 struct Bound<'a> {
     table: &'a Table,
     total_weight: u64,
@@ -97,7 +100,8 @@ impl<'a> Bound<'a> {
         Self { table, total_weight, slots: ((served + 1) * u64::from(factor)).div_ceil(100) }
     }
 
-    /// The slots go out by weight; where they do not divide evenly, the remainder goes by cumulated weight.
+    /// Returns whether `server` is below its share of the slots. Slots are divided by weight, and
+    /// the remainder by cumulative weight.
     fn allows(&self, index: u32, server: &Server) -> bool {
         let members = || self.table.members.iter();
         let before: u64 =

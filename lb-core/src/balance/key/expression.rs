@@ -1,9 +1,10 @@
-//! `balance hash EXPR`: an expression's value as bytes.
+//! `balance hash EXPR`: hashes the value of a sample expression.
 
 use super::KeyFn;
 use crate::sample::Expr;
 
-/// The key of an expression; a value that has no bytes is no key.
+/// Builds a key extractor from an expression. A value that cannot be converted to binary yields no
+/// key.
 pub fn key_of(expr: Expr) -> KeyFn {
     KeyFn(Box::new(move |exchange, hash| {
         if let Some(bytes) = expr.eval(exchange).and_then(|sample| sample.into_bin()) {

@@ -1,4 +1,4 @@
-//! What a hashing algorithm hashes.
+//! Extracts the key for hash-based balancing algorithms.
 
 mod expression;
 mod header;
@@ -16,7 +16,8 @@ use haproxy_cfg_parser::model;
 use std::fmt;
 use std::net::IpAddr;
 
-/// The key of `balance hash EXPR`: gives the expression's bytes to the hash function, or none.
+/// Key extractor for `balance hash EXPR`. Passes the expression's bytes to the callback, unless
+/// there is no value.
 #[allow(clippy::type_complexity)]
 pub struct KeyFn(pub Box<dyn Fn(&Exchange, &mut dyn FnMut(&[u8])) + Send + Sync>);
 
@@ -26,25 +27,25 @@ impl fmt::Debug for KeyFn {
     }
 }
 
-/// A key by its `balance` line.
+/// Source of the hash key, as configured by `balance`.
 #[derive(Debug)]
 pub(super) enum Key {
     /// The client's address.
     Source,
     /// The request target.
     Uri(uri::Part),
-    /// A parameter of the query.
+    /// A query string parameter.
     UrlParam(Vec<u8>),
-    /// A header, or only the domain in it.
+    /// A header value, or only its domain part.
     Header { key: HeaderKey, domain_only: bool },
-    /// The RDP cookie of that name.
+    /// The RDP cookie with the given name.
     RdpCookie(Vec<u8>),
-    /// An expression.
+    /// A sample expression.
     Expression(KeyFn),
 }
 
 impl Key {
-    /// What the line's algorithm hashes.
+    /// Parses the key of a hash-based `balance` directive.
     pub(super) fn parse(line: &model::Balance, expr: Option<KeyFn>) -> Result<Self, String> {
         let args: Vec<&str> = line.args.iter().map(String::as_str).collect();
         match line.algorithm {
@@ -63,12 +64,12 @@ impl Key {
         }
     }
 
-    /// The key looks into an HTTP request.
+    /// Returns whether the key is taken from an HTTP request.
     pub(super) fn needs_http(&self) -> bool {
         !matches!(self, Self::Source | Self::RdpCookie(_) | Self::Expression(_))
     }
 
-    /// As statistics print it.
+    /// Returns the algorithm's name as shown in statistics.
     pub(super) fn name(&self) -> &'static str {
         match self {
             Self::Source => "source",
@@ -80,7 +81,7 @@ impl Key {
         }
     }
 
-    /// The hash of the exchange's key; none when it has none.
+    /// Hashes the exchange's key, or returns `None` if the key is absent.
     pub(super) fn hash(&self, exchange: &Exchange, function: &Function) -> Option<u32> {
         if let Self::Expression(KeyFn(expression)) = self {
             let mut hash = None;
@@ -97,10 +98,10 @@ impl Key {
         self.hash_of(&exchange.request, exchange.src().map(|src| src.ip()), function)
     }
 
-    /// [`Key::hash`] for what looks at requests and addresses only.
+    /// Like [`Key::hash`], for keys that need only the request and the source address.
     pub(super) fn hash_of(&self, request: &Request, src: Option<IpAddr>, function: &Function) -> Option<u32> {
         match self {
-            // The address is a number already: no function is applied to it.
+            // The address is already a number, so the hash function is skipped.
             Self::Source => src.map(|src| function.finish(source::number(src))),
             Self::Uri(part) => Some(function.of(part.of(request.target()))),
             Self::UrlParam(name) => url_param::value(request.target(), name).map(|value| function.of(value)),

@@ -2,7 +2,7 @@
 
 use std::net::IpAddr;
 
-/// An address as one number: the words of an IPv6 address are folded by exclusive or.
+/// Converts an address to a number. The 32-bit words of an IPv6 address are XORed together.
 pub(super) fn number(address: IpAddr) -> u32 {
     match address {
         IpAddr::V4(address) => address.to_bits(),

@@ -1,20 +1,20 @@
 //! `balance uri [len N] [depth N] [whole] [path-only]`: the request target, or a part of it.
 
-/// Which part of the target.
+/// Options that select the hashed part of the request target.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Part {
-    /// `len`: at most that many bytes; 0: all.
+    /// `len`: maximum number of bytes; 0 means no limit.
     len: usize,
-    /// `depth`: up to that many directories; 0: all.
+    /// `depth`: maximum number of directory levels; 0 means no limit.
     depth: usize,
-    /// `whole`: the query too.
+    /// `whole`: include the query string.
     whole: bool,
-    /// `path-only`: from the path of an absolute target on.
+    /// `path-only`: skip the scheme and authority of an absolute target.
     path_only: bool,
 }
 
 impl Part {
-    /// What the words after `uri` say.
+    /// Parses the arguments of `balance uri`.
     pub(super) fn parse(args: &[&str]) -> Result<Self, String> {
         let mut part = Self::default();
         let mut words = args.iter();
@@ -38,7 +38,7 @@ impl Part {
         Ok(part)
     }
 
-    /// The part of a target that is hashed.
+    /// Returns the part of `target` to hash.
     pub(super) fn of(self, target: &[u8]) -> &[u8] {
         let target = if self.path_only { path(target) } else { target };
         let target = if self.len > 0 { target.get(..self.len).unwrap_or(target) } else { target };
@@ -55,7 +55,7 @@ impl Part {
     }
 }
 
-/// What follows scheme and authority.
+/// Strips the scheme and authority from a request target.
 fn path(target: &[u8]) -> &[u8] {
     if target.first() == Some(&b'/') {
         return target;
