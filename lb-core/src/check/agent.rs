@@ -1,23 +1,23 @@
-//! The words of an agent (manual 5.2 "agent-check"): pure.
+//! Parses agent check responses (manual 5.2 "agent-check").
 
-/// What an agent's line says.
+/// A parsed agent response line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Words<'a> {
-    /// `up`, `down`, `stopped` or `fail` as written, and true for up.
+    /// `up`, `down`, `stopped` or `fail` as received, and whether it means up.
     pub(super) health: Option<(&'a str, bool)>,
     /// `ready`, `drain` or `maint`.
     pub(super) admin: Option<Administrative>,
-    /// A number and `%`.
+    /// Weight as a percentage, such as `75%`.
     pub(super) weight: Option<&'a str>,
-    /// What follows `maxconn:`.
+    /// The value after `maxconn:`.
     pub(super) maxconn: Option<&'a str>,
-    /// The first word that means nothing.
+    /// The first unrecognised word.
     pub(super) unknown: Option<&'a str>,
-    /// What follows `#`.
+    /// The text after `#`.
     pub(super) comment: &'a str,
 }
 
-/// The administrative words.
+/// Administrative state requested by an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Administrative {
     Ready,
@@ -25,7 +25,7 @@ pub(super) enum Administrative {
     Maint,
 }
 
-/// Reads a line. Of words of one kind the last counts.
+/// Parses an agent's response line. The last word of each kind takes precedence.
 pub(super) fn read(line: &str) -> Words<'_> {
     let mut words = Words::default();
     let mut rest = line;
@@ -57,7 +57,7 @@ pub(super) fn read(line: &str) -> Words<'_> {
     }
 }
 
-/// A weight in percent of the configured one; the error says what is wrong.
+/// Converts a percentage of the configured weight `initial` to an absolute weight.
 pub(super) fn weight(word: &str, initial: u32, dynamic: bool) -> Result<u32, &'static str> {
     let digits = word.bytes().take_while(u8::is_ascii_digit).count();
     let (number, tail) = word.split_at(digits);

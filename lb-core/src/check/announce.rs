@@ -1,4 +1,4 @@
-//! What is said about servers that change: log lines, messages of the process, mails. The texts are HAProxy's.
+//! Reports server state changes in logs, process messages and email alerts, with HAProxy's wording.
 
 use super::health::Health;
 use super::status::Report;
@@ -12,41 +12,42 @@ use haproxy_cfg_parser::Severity;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
 
-/// Tells about the servers of one backend.
+/// Reports state changes of one backend's servers.
 #[derive(Debug)]
 pub struct Announcer {
-    /// `backend`, or `proxy` for one that listens as well.
+    /// Proxy type used in messages: `backend`, or `proxy` for a `listen` section.
     pub kind: &'static str,
     /// The backend's name.
     pub name: String,
-    /// The logs.
+    /// The backend's logger.
     pub logger: Option<Arc<Logger>>,
     /// `option log-health-checks`.
     pub log_checks: bool,
     /// `email-alert`.
     pub mailbox: Option<Mailbox>,
-    /// The numbers.
+    /// The backend's statistics counters.
     pub stats: Arc<ProxyStats>,
-    /// The servers, which hold it.
+    /// The backend's servers. Weak, because they hold this announcer.
     pub servers: Weak<Lineup>,
 }
 
-/// How a change of state ended: where the requests went, and how many servers there were before.
+/// Figures reported with a server state change.
 #[derive(Clone, Copy, Debug)]
 pub struct Moved {
-    /// Waiting requests that were given to another server, or to this one.
+    /// Number of queued requests moved to or from this server.
     pub requests: u32,
-    /// Active and backup servers in use before.
+    /// Number of active and backup servers in use before the change.
     pub before: (u32, u32),
 }
 
 impl Announcer {
-    /// Every check is told, so that a change of state needs no reason.
+    /// Returns whether `option log-health-checks` is set, in which case state change messages omit
+    /// the reason.
     pub fn tells_checks(&self) -> bool {
         self.log_checks
     }
 
-    /// Active and backup servers in use.
+    /// Returns the number of usable active and backup servers.
     pub fn in_use(&self) -> (u32, u32) {
         let (mut active, mut backup) = (0, 0);
         if let Some(servers) = self.servers.upgrade() {
@@ -57,7 +58,8 @@ impl Announcer {
         (active, backup)
     }
 
-    /// The weight of all servers in use, active ones before backups.
+    /// Returns the total weight of the usable active servers, or of the usable backups if that is
+    /// zero.
     pub fn weight(&self) -> u32 {
         let Some(servers) = self.servers.upgrade() else { return 0 };
         let servers = servers.load();
@@ -81,7 +83,7 @@ impl Announcer {
         }
     }
 
-    /// The line of a check (`option log-health-checks`).
+    /// Logs a check result if `option log-health-checks` is set.
     pub(super) fn check(&self, server: &Server, agent: bool, report: &Report, health: &Health) {
         if !self.log_checks {
             return;
@@ -106,7 +108,7 @@ impl Announcer {
         self.say(LEVEL_NOTICE, Some(LEVEL_INFO), &text);
     }
 
-    /// The line of a change of the operational state.
+    /// Logs a change of a server's operational state.
     pub(crate) fn turned(
         &self,
         server: &Server,
@@ -131,7 +133,7 @@ impl Announcer {
         self.look(moved.before);
     }
 
-    /// How many servers are left, and what became of the requests that waited.
+    /// Formats the message suffix with the remaining server counts and the requeued requests.
     fn balance(&self, server: &Server, to: Operational, moved: Moved) -> String {
         let (active, backup) = self.in_use();
         let on_backup = if active == 0 && backup > 0 { " Running on backup." } else { "" };
@@ -148,7 +150,8 @@ impl Announcer {
         }
     }
 
-    /// Notes, and tells, that the backend has lost its last server or has one again.
+    /// Updates the statistics when the backend loses its last server or regains one, and logs the
+    /// loss.
     pub(crate) fn look(&self, before: (u32, u32)) {
         let (had, has) = (before != (0, 0), self.in_use() != (0, 0));
         if had && !has {
@@ -170,7 +173,7 @@ impl Announcer {
         }
     }
 
-    /// A line about the administrative state, which is no alert unless `alert` says so.
+    /// Logs a change of administrative state, at alert level if `alert` is set.
     pub(crate) fn administrative(
         &self,
         server: &Server,
@@ -184,14 +187,14 @@ impl Announcer {
     }
 }
 
-/// `Server b/s`, `Backup Server b/s`.
+/// Formats the message prefix: `Server b/s` or `Backup Server b/s`.
 fn title(server: &Server) -> String {
     let backup = if server.config.backup { "Backup " } else { "" };
     format!("{backup}Server {}/{}", server.backend, server.name)
 }
 
 impl Cause<'_> {
-    /// What follows the verb.
+    /// Formats the reason that follows "is UP" or "is DOWN" in a log message.
     fn describe(&self, server: &Server) -> String {
         match self {
             Self::Check(report) => report.describe(),

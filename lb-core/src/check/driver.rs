@@ -1,4 +1,4 @@
-//! Makes the checks when they are due: one task for each server and kind, all on the control thread.
+//! Schedules checks: one task per server and check kind, all on the control thread.
 
 use super::agent::{self, Administrative};
 use super::script::run::{self, Subject};
@@ -14,13 +14,13 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 use tokio::task::{AbortHandle, JoinSet};
 
-/// The tasks of all checks, on the calling thread's `LocalSet`. Dropping it ends them.
+/// All check tasks, spawned on the calling thread's `LocalSet`. Dropping this aborts them.
 pub(crate) struct Drivers {
     policy: Arc<dyn ProbePolicy>,
-    /// What the times of checks are counted from.
+    /// Reference time for aligning check schedules.
     started: Instant,
     tasks: JoinSet<()>,
-    /// By the servers' uid; true for agents.
+    /// Tasks keyed by server uid and by whether they run an agent check.
     running: HashMap<(usize, bool), Running>,
 }
 
@@ -30,7 +30,7 @@ struct Running {
     orders: Rc<RefCell<Orders>>,
 }
 
-/// What a task is to do: a reload may change it between two checks.
+/// Configuration of a check task. A reload may replace it between two checks.
 #[derive(Clone)]
 struct Orders {
     plan: Arc<Plan>,
@@ -43,7 +43,8 @@ impl Drivers {
         Self { policy, started: Instant::now(), tasks: JoinSet::new(), running: HashMap::new() }
     }
 
-    /// Makes the checks of this plan: tasks of servers that it has go on, others end, new ones begin.
+    /// Switches to `plan`: keeps the tasks of retained servers, aborts those of removed servers and
+    /// starts new ones.
     pub(crate) fn serve(&mut self, plan: &Arc<Plan>) {
         let mut before = std::mem::take(&mut self.running);
         let mut new = Vec::new();
@@ -108,7 +109,7 @@ struct Driver<'a> {
     started: Instant,
 }
 
-/// Shows that a check is being made, until it ends in whatever way.
+/// Guard that marks a check as in progress until it is dropped.
 struct Busy<'a>(&'a Probe);
 
 impl<'a> Busy<'a> {
@@ -125,11 +126,12 @@ impl Drop for Busy<'_> {
 }
 
 impl Driver<'_> {
-    /// Checks until the task is ended.
+    /// Runs checks until the task is aborted.
     async fn run(&self, delay: Duration, policy: &dyn ProbePolicy) {
         let (server, probe) = (self.server, self.probe);
         let mut due = probe.due().unwrap_or_else(|| Instant::now() + delay);
-        // From when on a check counts, whatever the one before it found.
+        // Until this time, a check that repeats the previous outcome does not move the health
+        // counter.
         let mut counts = due;
         loop {
             probe.set_due(due);
@@ -146,23 +148,24 @@ impl Driver<'_> {
                 continue;
             }
             let busy = Busy::new(probe);
-            // Boxed: tasks that wait are small, and thousands of checks in turn use the same memory.
+            // Boxed so that idle tasks stay small and successive checks reuse the same memory.
             let mut early = false;
             let report = Box::pin(self.check(&orders, watch, |mut report| {
-                // A check that ends when the next is due stands for the next.
+                // An unscheduled check that finishes after the next one is due replaces that check.
                 early = Instant::now() < counts && probe.last().outcome == report.status.outcome();
                 report.early = early;
-                // An agent that sees its connection closed may rely on having been heeded.
+                // Apply the reply before closing: an agent may take the close as confirmation.
                 if watch.agent && probe.is_active() { self.heed(&orders.backend, report) } else { report }
             }))
             .await;
             drop(busy);
-            // Maintenance that began meanwhile makes the result void.
+            // Discard the result if the server entered maintenance during the check.
             if probe.is_active() {
                 policy.found(asked, &report);
             }
             if server.state() == Operational::Starting {
-                // The limit grows, with or without anyone leaving.
+                // Slow start raises the connection limit even if no request finishes, so serve the
+                // queue.
                 server.farm.dispatch(server);
             }
             if early {
@@ -175,7 +178,8 @@ impl Driver<'_> {
         }
     }
 
-    /// Waits for the time, or for less when traffic or the policy asks for it. Gives the time, which traffic may bring forward.
+    /// Waits until `due`, or until traffic or the policy requests an earlier check. Returns the due
+    /// time, which traffic errors may have advanced.
     async fn wait(&self, mut due: Instant, policy: &dyn ProbePolicy) -> Instant {
         let probe = self.probe;
         loop {
@@ -230,12 +234,12 @@ impl Driver<'_> {
         run::run(script, subject, heed).await
     }
 
-    /// Does what an agent's line says, and gives the result that the log shows.
+    /// Applies an agent's reply to the server and returns the report to log.
     fn heed(&self, backend: &Backend, report: Report) -> Report {
         let (server, probe) = (self.server, self.probe);
         let line = match report.status {
             Status::Checked => String::from_utf8_lossy(&report.info).into_owned(),
-            // Half a line changes nothing but the text.
+            // An incomplete line updates only the description.
             Status::Unknown => return Report { status: probe.last().report.status, ..report },
             _ => return report,
         };
@@ -263,7 +267,8 @@ impl Driver<'_> {
         let new = |status, info: String| Report { duration, ..Report::new(status, info) };
         match (words.health, words.unknown, warning) {
             (Some((word, up)), unknown, warning) => {
-                // A reason is kept for those that are down; one that is up leaves room for what was wrong.
+                // A down reply keeps its comment as the reason; an up reply shows any error
+                // instead.
                 let odd = unknown.or(warning).filter(|_| up || words.comment.is_empty());
                 let text = odd.unwrap_or(words.comment);
                 let text = if text.is_empty() { String::new() } else { format!(" ({text})") };
@@ -276,7 +281,7 @@ impl Driver<'_> {
     }
 }
 
-/// The next time of a check that is not made now: its place between the others stays.
+/// Returns the next due time of a skipped check, preserving its offset from other checks.
 fn later(due: Instant, inter: Duration) -> Instant {
     let now = Instant::now();
     if due > now { due } else { (due + inter).max(now) }

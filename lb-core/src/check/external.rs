@@ -1,4 +1,5 @@
-//! Checks by a program (manual 4.2 "external-check"): its arguments and environment are HAProxy's.
+//! External checks (manual 4.2 "external-check"). The program gets the same arguments and
+//! environment as under HAProxy.
 
 use super::{Report, Status};
 use crate::process;
@@ -12,27 +13,27 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::{Duration, Instant};
 
-/// What stands for an address or a port that there is none of.
+/// Placeholder for a missing address or port.
 const UNUSED: &str = "NOT_USED";
 
-/// How long a program that was asked to end may take.
+/// Grace period between SIGTERM and SIGKILL.
 const PATIENCE: Duration = Duration::from_millis(100);
 
-/// A program that checks servers.
+/// Configuration of an external check program.
 #[derive(Debug)]
 pub struct External {
     /// `external-check command`.
     pub command: String,
-    /// `external-check path`: where it finds other programs.
+    /// `external-check path`: the program's `PATH`.
     pub path: String,
-    /// The program sees lb's own environment as well (`external-check preserve-env`).
+    /// Whether the program inherits lb's environment (`external-check preserve-env`).
     pub preserve_env: bool,
     /// The first address that the proxy listens on, and its port.
     pub listens: Option<(String, String)>,
 }
 
 impl External {
-    /// Checks a server once: exit code 0 says that it is well.
+    /// Runs the program once. Exit code 0 means that the server is healthy.
     pub(super) async fn run(&self, server: &Arc<Server>, backend: &Backend, inter: Duration) -> Report {
         let started = Instant::now();
         let timeouts = &backend.timeouts;
@@ -41,7 +42,7 @@ impl External {
             _ => inter,
         };
         let report = match self.command(server, backend).spawn() {
-            // What cannot be run ends as HAProxy's child does.
+            // As in HAProxy, a program that cannot be executed counts as exit code 255.
             Err(_) => verdict(Some(255)),
             Ok(child) => {
                 let mut child = Kept(child);
@@ -67,7 +68,7 @@ impl External {
             ServerAddress::Unix(path) | ServerAddress::Abstract(path) => {
                 (path.to_string(), UNUSED.to_owned())
             }
-            // Not checked until its name has an address.
+            // Checks do not run until the host name is resolved.
             ServerAddress::Unresolved(port) => (String::new(), port.to_string()),
             ServerAddress::Reversed => (String::new(), UNUSED.to_owned()),
         };
@@ -97,21 +98,21 @@ impl External {
     }
 }
 
-/// A program that ends with the check that started it: a reload may end that one early.
+/// Kills the child process on drop, because a reload may cancel its check.
 struct Kept(Child);
 
 impl Drop for Kept {
     fn drop(&mut self) {
         if !matches!(self.0.try_wait(), Ok(Some(_))) {
-            // What cannot be killed or waited for is gone.
+            // Errors mean that the child has already exited.
             let _ = self.0.kill();
             let _ = self.0.wait();
         }
     }
 }
 
-/// Waits for the end of a program; none: it cannot be waited for. It is looked at again and again, as nothing tells of its
-/// end without a handler of the process's signals.
+/// Waits for the child to exit, or returns `None` if waiting fails. Polls, because a notification
+/// would require a process-wide SIGCHLD handler.
 async fn ended(child: &mut Child) -> Option<ExitStatus> {
     let mut pause = Duration::from_millis(1);
     loop {
@@ -124,10 +125,10 @@ async fn ended(child: &mut Child) -> Option<ExitStatus> {
     }
 }
 
-/// Ends a program that took too long; one that does not listen is killed.
+/// Sends SIGTERM to a child that timed out, and SIGKILL if it does not exit.
 async fn end(child: &mut Child) {
     if let Ok(id) = i32::try_from(child.id()) {
-        // The program may have ended just now.
+        // The child may have just exited.
         let _ = kill(Pid::from_raw(id), Signal::SIGTERM);
     }
     if tokio::time::timeout(PATIENCE, ended(child)).await.is_err() {
@@ -136,7 +137,7 @@ async fn end(child: &mut Child) {
     }
 }
 
-/// What an exit code says; none: a signal ended the program.
+/// Converts an exit code to a check report. `None` means that a signal killed the program.
 fn verdict(code: Option<i32>) -> Report {
     match code {
         Some(0) => Report::new(Status::ProgramOk, ""),

@@ -1,4 +1,4 @@
-//! How good and bad results add up: the counter between down and up.
+//! The rise/fall counter that turns check results into an up or down state.
 
 use haproxy_cfg_parser::model::InitState;
 
@@ -11,13 +11,13 @@ pub struct Health {
 }
 
 impl Health {
-    /// Trusted at first, but the first bad result in a row of `fall` counts from here: `rise`.
+    /// Creates a counter at `rise`: the server starts up, but a single failure marks it down.
     pub fn new(rise: u32, fall: u32) -> Self {
         let rise = rise.max(1);
         Self { rise, fall: fall.max(1), value: rise }
     }
 
-    /// Thinks so of a server that was not checked yet (`init-state`).
+    /// Sets the counter of a server that has not been checked yet (`init-state`).
     pub fn assume(&mut self, state: InitState) {
         self.value = match state {
             InitState::FullyUp => self.top(),
@@ -27,37 +27,37 @@ impl Health {
         };
     }
 
-    /// Good results that turn it up.
+    /// Returns the number of consecutive successes that mark the server up.
     pub fn rise(&self) -> u32 {
         self.rise
     }
 
-    /// Bad results that turn it down.
+    /// Returns the number of consecutive failures that mark the server down.
     pub fn fall(&self) -> u32 {
         self.fall
     }
 
-    /// The counter.
+    /// Returns the current value of the counter.
     pub fn value(&self) -> u32 {
         self.value
     }
 
-    /// As well as can be.
+    /// Returns the counter's maximum, `rise + fall - 1`.
     pub fn top(&self) -> u32 {
         self.rise.saturating_add(self.fall).saturating_sub(1)
     }
 
-    /// The server counts as up.
+    /// Returns whether the counter is at or above `rise`.
     pub fn is_up(&self) -> bool {
         self.value >= self.rise
     }
 
-    /// As well as can be.
+    /// Returns whether the counter is at its maximum.
     pub fn is_full(&self) -> bool {
         self.value == self.top()
     }
 
-    /// A good result; true when that changed the counter.
+    /// Records a successful check. Returns whether the counter changed.
     pub fn pass(&mut self) -> bool {
         if self.is_full() {
             return false;
@@ -69,7 +69,7 @@ impl Health {
         true
     }
 
-    /// A bad result; true when that changed the counter.
+    /// Records a failed check. Returns whether the counter changed.
     pub fn fail(&mut self) -> bool {
         if self.value == 0 {
             return false;
@@ -81,12 +81,13 @@ impl Health {
         true
     }
 
-    /// Sets the counter, within its bounds.
+    /// Sets the counter, clamped to its maximum.
     pub fn set(&mut self, value: u32) {
         self.value = value.min(self.top());
     }
 
-    /// `N/M` as statistics and logs show it: how far it is from the other state.
+    /// Returns the `N/M` transition progress shown in statistics and logs, as in `UP 2/3` or
+    /// `DOWN 1/2`.
     pub fn progress(&self) -> (u32, u32) {
         if self.is_up() { (self.value - self.rise + 1, self.fall) } else { (self.value, self.rise) }
     }
@@ -138,7 +139,8 @@ mod tests {
     }
 
     proptest! {
-        /// Up turns down after exactly `fall` bad results in a row, and down turns up after `rise` good ones.
+        /// A server goes down after exactly `fall` consecutive failures, and up after `rise`
+        /// successes.
         #[test]
         fn thresholds_hold(rise in 1_u32..9, fall in 1_u32..9, results in prop::collection::vec(any::<bool>(), 0..200)) {
             let mut health = Health::new(rise, fall);

@@ -1,8 +1,8 @@
-//! Health checks: what they ask, what they find, and what follows.
+//! Health checks and agent checks, and their effect on server state.
 //!
-//! The rise and fall of a server ([`Health`]), the times between checks ([`Pace`]), the reactions to traffic
-//! ([`observe`]) and the reading of answers are pure. The driver makes the checks on the control thread, which carries
-//! no traffic.
+//! The rise/fall counter ([`Health`]), the check intervals ([`Pace`]), the reactions to traffic
+//! errors ([`observe`]) and response parsing perform no I/O. The driver runs the checks on the
+//! control thread, which carries no traffic.
 
 mod agent;
 mod announce;
@@ -41,40 +41,41 @@ use crate::server::{Server, ServerAddress};
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 
-/// The checks of one server of one kind.
+/// Configuration of one server's health check or agent check.
 #[derive(Clone, Debug)]
 pub struct Watch {
-    /// The server.
+    /// The checked server.
     pub server: Arc<Server>,
-    /// The agent is asked, and not itself.
+    /// Whether this is an agent check rather than a health check.
     pub agent: bool,
-    /// How.
+    /// The script or external program that performs the check.
     pub method: Method,
-    /// Where checks go instead of its address ...
+    /// Address to check instead of the server's address.
     pub address: Option<ServerAddress>,
-    /// ... and port.
+    /// Port to check instead of the server's port.
     pub port: Option<u16>,
-    /// The PROXY header that they begin with, unless their script says otherwise.
+    /// PROXY protocol header sent at the start of a check, unless the script overrides it.
     pub introduces: Option<Style>,
-    /// Stands for what the file says about the checks of all servers of the backend.
+    /// Fingerprint of the check settings shared by all servers of the backend.
     pub(crate) common: u64,
-    /// [`Self::definition`], once somebody has asked for it.
+    /// Cached result of [`Self::definition`].
     pub(crate) defined: OnceLock<u64>,
 }
 
 impl Watch {
-    /// What is known from these checks.
+    /// Returns the runtime state of this check.
     pub fn probe(&self) -> Option<&Probe> {
         if self.agent { self.server.agent.as_deref() } else { self.server.check.as_deref() }
     }
 
-    /// A number that stands for all that the file says about these checks, wherever they go; the same on all nodes.
+    /// Returns a fingerprint of this check's configuration, excluding its target. It is identical
+    /// on all nodes.
     pub fn definition(&self) -> u64 {
         let line = &self.server.config;
         *self.defined.get_or_init(|| fingerprint(&(self.common, &line.check, &line.others, line.ssl)))
     }
 
-    /// Where they go now.
+    /// Returns a string that identifies the check's current target address and port.
     pub fn place(&self) -> String {
         let at = |address: &ServerAddress| match address {
             ServerAddress::Unix(path) | ServerAddress::Abstract(path) => path.to_string(),
@@ -88,25 +89,26 @@ impl Watch {
 /// How a server is checked.
 #[derive(Clone, Debug)]
 pub enum Method {
-    /// By a script.
+    /// Runs a `tcp-check` or `http-check` script.
     Script(Arc<Script>),
-    /// By a program.
+    /// Runs an `external-check` program.
     External(Arc<External>),
 }
 
-/// What holds for all checks of a process.
+/// Process-wide check settings.
 #[derive(Debug)]
 pub struct Settings {
     /// `spread-checks`, in percent.
     pub spread: u32,
     /// `max-spread-checks`.
     pub max_spread: Option<Duration>,
-    /// What stands for a client where expressions ask for one.
+    /// Placeholder frontend and listener for expressions evaluated during a check, which has no
+    /// client.
     pub side: (Arc<Frontend>, Arc<Listener>),
 }
 
 impl Settings {
-    /// What expressions see where there is no client.
+    /// Creates a dummy exchange for evaluating expressions without a client.
     pub(crate) fn exchange(&self) -> Box<Exchange> {
         let (frontend, listener) = &self.side;
         let (now, wall) = (Instant::now(), SystemTime::now());

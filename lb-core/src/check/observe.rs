@@ -1,11 +1,11 @@
-//! Errors in traffic that count as failed checks (manual 5.2 "observe").
+//! Passive health checking: traffic errors that count as failed checks (manual 5.2 "observe").
 
 use super::health::Health;
 use haproxy_cfg_parser::model::Observe;
 
-/// What was seen of a server in traffic.
+/// Outcome of a connection or request to a server, observed in live traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // each has its text below
+#[allow(missing_docs)] // `text` describes each variant
 pub enum Event {
     Connected,
     NotConnected,
@@ -19,7 +19,7 @@ pub enum Event {
 }
 
 impl Event {
-    /// The text of log lines.
+    /// Returns the event's description for log messages.
     pub fn text(self) -> &'static str {
         match self {
             Self::Connected => "L4 successful connection",
@@ -34,7 +34,7 @@ impl Event {
         }
     }
 
-    /// Whether it is an error at a layer; none: it says nothing there.
+    /// Returns whether the event is an error at `layer`, or `None` if that layer ignores it.
     pub fn is_error(self, layer: Observe) -> Option<bool> {
         match (self, layer) {
             (Self::Connected, Observe::Layer4) | (Self::GoodResponse, Observe::Layer7) => Some(false),
@@ -44,22 +44,23 @@ impl Event {
     }
 }
 
-/// What too many errors in a row lead to (manual 5.2 "on-error").
+/// Action taken after too many consecutive errors (manual 5.2 "on-error").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Reaction {
-    /// The next check comes sooner.
+    /// Runs the next check sooner (`fastinter`).
     CheckSoon,
-    /// As a failed check.
+    /// Counts as one failed check (`fail-check`).
     #[default]
     FailCheck,
-    /// The server goes down with the next failed check.
+    /// Lets the next failed check mark the server down (`sudden-death`).
     SuddenDeath,
-    /// The server goes down.
+    /// Marks the server down immediately (`mark-down`).
     MarkDown,
 }
 
 impl Reaction {
-    /// Prepares the counter for the failed check that follows; false: none follows.
+    /// Adjusts the counter before a simulated failed check. Returns `false` if this reaction
+    /// simulates none.
     pub fn prepare(self, health: &mut Health) -> bool {
         match self {
             Self::CheckSoon => return false,

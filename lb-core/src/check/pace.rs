@@ -1,39 +1,40 @@
-//! When the next check is due.
+//! Check intervals and scheduling.
 
 use super::health::Health;
 use haproxy_cfg_parser::model::CheckOptions;
 use std::time::Duration;
 
-/// Time between checks where the file has none.
+/// Default interval between checks.
 const INTER: Duration = Duration::from_secs(2);
-/// Parts of an interval: checks in one are made together.
+/// Number of slots per interval. Checks due in the same slot run together.
 const SLOTS: u128 = 64;
-/// Checks that are more frequent than this do not decide how far the first ones are spread.
+/// Intervals shorter than this are ignored when spreading the initial checks.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// The times between the checks of a server (manual 5.2 "inter").
+/// A server's check intervals: `inter`, `fastinter` and `downinter` (manual 5.2 "inter").
 #[derive(Clone, Copy, Debug)]
 pub struct Pace {
-    /// `inter`.
+    /// Interval while the server is fully up (`inter`).
     pub inter: Duration,
     fast: Duration,
     down: Duration,
 }
 
 impl Pace {
-    /// The pace of health checks.
+    /// Returns the intervals for health checks.
     pub fn of_health(options: &CheckOptions) -> Self {
         let inter = options.inter.unwrap_or(INTER);
         Self { inter, fast: options.fastinter.unwrap_or(inter), down: options.downinter.unwrap_or(inter) }
     }
 
-    /// The pace of agent checks.
+    /// Returns the intervals for agent checks.
     pub fn of_agent(options: &CheckOptions) -> Self {
         let inter = options.agent.inter.or(options.inter).unwrap_or(INTER);
         Self { inter, fast: inter, down: inter }
     }
 
-    /// Time to the next check: while all is well, while it is down, or while it changes.
+    /// Returns the time to the next check: `inter` when fully up, `downinter` when fully down,
+    /// otherwise `fastinter`.
     pub fn interval(&self, health: &Health, down: bool) -> Duration {
         if health.is_full() {
             self.inter
@@ -45,14 +46,15 @@ impl Pace {
     }
 }
 
-/// An interval that is up to `percent` shorter or longer (`spread-checks`); `random` is from 0 to 1.
+/// Adds up to `percent` of jitter in either direction (`spread-checks`). `random` is between 0
+/// and 1.
 pub fn spread(interval: Duration, percent: u32, random: f64) -> Duration {
     let part = interval.mul_f64(f64::from(percent.min(50)) / 100.0);
     interval.saturating_add(part).saturating_sub(part.mul_f64(2.0 * random.clamp(0.0, 1.0)))
 }
 
-/// Checks that are due at nearly the same time are made together, so that thousands of them do not wake this process, and
-/// the servers, one by one: the time since some start, moved by less than a hundredth part of the interval.
+/// Rounds a due time to the nearest slot, moving it by less than 1% of the interval. Batching
+/// checks keeps thousands of them from waking this process and the servers one by one.
 pub fn together(due: Duration, interval: Duration) -> Duration {
     let slot = interval.as_nanos() / SLOTS;
     let late = due.as_nanos().checked_rem(slot).unwrap_or_default();
@@ -60,8 +62,9 @@ pub fn together(due: Duration, interval: Duration) -> Duration {
     if late * 2 < slot { due.saturating_sub(nanos(late)) } else { due.saturating_add(nanos(slot - late)) }
 }
 
-/// How long after the start each of the checks is first made: as far from each other as the shortest interval of a
-/// second or more lets them, in the order given (manual 3.1 "max-spread-checks").
+/// Returns each check's initial delay. The checks are spread in order over their own interval, or
+/// over the shortest interval of at least one second if that is longer (manual 3.1
+/// "max-spread-checks").
 pub fn first(intervals: &[Duration], most: Option<Duration>) -> Vec<Duration> {
     let shortest = intervals.iter().copied().filter(|interval| *interval >= SHORT).min().unwrap_or_default();
     let count = u32::try_from(intervals.len()).unwrap_or(u32::MAX).max(1);

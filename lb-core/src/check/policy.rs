@@ -1,51 +1,54 @@
-//! The policy of checks: who makes them, and what becomes of their results; this node alone, or a cluster.
+//! Check policies: which node runs a check and how its result is applied, standalone or in a
+//! cluster.
 
 use super::{Probe, Report, Watch};
 use crate::server::Server;
 use std::sync::Arc;
 
-/// A server and the checks of it that a policy is asked about.
+/// The server and check that a policy callback refers to.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
-    /// The server.
+    /// The checked server.
     pub server: &'a Arc<Server>,
-    /// What is known from these checks.
+    /// Runtime state of the check.
     pub probe: &'a Probe,
-    /// How they are made.
+    /// Configuration of the check.
     pub watch: &'a Watch,
 }
 
-/// Decides whether this node checks a server, and what becomes of what it finds. Called on the control thread.
+/// Decides whether this node checks a server, and handles the results. Called on the control
+/// thread.
 pub trait ProbePolicy: Send + Sync {
-    /// Results are shared with others. What traffic shows of a server (`observe`) then comes through [`Self::found`] as well,
-    /// and [`Server::answered`] and [`Server::unreached`] are kept.
+    /// Returns whether results are shared with other nodes. If so, `observe` results also pass
+    /// through [`Self::found`], and [`Server::answered`] and [`Server::unreached`] are maintained.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// Whether this node makes the next check, which is due.
+    /// Returns whether this node should run the check that is now due.
     fn wants(&self, _asked: Asked<'_>) -> bool {
         true
     }
 
-    /// A check of this node has ended.
+    /// Handles the result of a check run on this node.
     fn found(&self, asked: Asked<'_>, report: &Report) {
         asked.server.checked(asked.probe, report);
     }
 
-    /// Somebody wanted the policy to look at a server ([`Probe::ask`]).
+    /// Re-evaluates a server, as requested through [`Probe::ask`].
     fn look(&self, _asked: Asked<'_>) {}
 
-    /// Other nodes reach a server that counts as down on this one.
+    /// Returns whether other nodes can reach a server that is down on this node.
     fn is_up_elsewhere(&self, _server: &Server) -> bool {
         false
     }
 
-    /// A server is not checked for now: it is in maintenance, its checks are switched off, or it is gone.
+    /// Called when a server's checks stop because it is in maintenance, has checks disabled or was
+    /// removed.
     fn rests(&self, _server: &Server, _agent: bool) {}
 }
 
-/// The policy of a node that is alone: it makes every check, and every result counts.
+/// Policy of a standalone node: runs every check and applies every result.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unconditional;
 

@@ -1,4 +1,4 @@
-//! The checks of one server: what they are to do, and what they found last. It outlives plans, as the server does.
+//! Runtime state of a server's checks. Like the server, it survives reloads.
 
 use super::health::Health;
 use super::observe::{Event, Reaction};
@@ -12,71 +12,71 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 use tokio::sync::Notify;
 
-/// `rise` and `fall` where the file has none.
+/// Default values of `rise` and `fall`.
 pub(crate) const RISE: u32 = 2;
 const FALL: u32 = 3;
-/// Errors in a row until `on-error` acts, where the file has no `error-limit`.
+/// Default `error-limit`: the number of consecutive errors that triggers `on-error`.
 const ERROR_LIMIT: u32 = 10;
 
-/// Health checks, or agent checks, of one server.
+/// Runtime state of one server's health check or agent check.
 #[derive(Debug)]
 pub struct Probe {
-    /// Asks an agent.
+    /// Whether this is an agent check.
     pub agent: bool,
-    /// The times between checks.
+    /// The intervals between checks.
     pub pace: Pace,
-    /// Made at all (`enable health`, `disable agent`).
+    /// Whether the check is enabled (`enable health`, `disable agent`).
     pub enabled: AtomicBool,
-    /// Not made for now: the server is in maintenance.
+    /// Set while the server is in maintenance.
     pub paused: AtomicBool,
-    /// A check is being made.
+    /// Set while a check is in progress.
     pub running: AtomicBool,
-    /// Failed checks that lowered the counter.
+    /// Number of failed checks that lowered the health counter.
     pub failures: AtomicU64,
-    /// Results are shared with others: what traffic shows goes the same way.
+    /// Whether check results, including `observe` results, are shared with other nodes.
     shared: AtomicBool,
-    /// What its task is asked for, bits of [`Wake`].
+    /// Pending requests to the check task, as [`Wake`] bits.
     asked: AtomicU8,
-    /// What traffic has shown, until the task takes it.
+    /// Pending `observe` result for the check task to process.
     observed: Mutex<Option<Report>>,
-    /// Wakes its task.
+    /// Wakes the check task.
     pub(crate) hurry: Notify,
-    /// When the next one is due, once that is known.
+    /// Due time of the next check, once scheduled.
     due: Mutex<Option<Instant>>,
     last: Mutex<Last>,
 }
 
-/// What the task of checks may be asked for.
+/// A request to a check task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Wake {
-    /// The next check is due after `fastinter`.
+    /// Run the next check within `fastinter`.
     Soon = 1,
-    /// The next check is due.
+    /// Run the next check immediately.
     Now = 2,
-    /// The policy is to look at the server.
+    /// Let the policy re-evaluate the server.
     Look = 4,
 }
 
-/// What is known from the last check.
+/// State after the most recent check.
 #[derive(Clone, Debug)]
 pub struct Last {
-    /// The counter.
+    /// The rise/fall counter.
     pub health: Health,
-    /// What it found.
+    /// The result of the check.
     pub report: Report,
-    /// What that says of the server.
+    /// Classification of the result as passed, failed or neither.
     pub outcome: Outcome,
 }
 
 impl Probe {
-    /// The health checks of a server, if it has any.
+    /// Creates the health check state, or returns `None` if health checks are not configured.
     pub fn of_health(options: &CheckOptions) -> Option<Self> {
         let health = Health::new(options.rise.unwrap_or(RISE), options.fall.unwrap_or(FALL));
         options.enabled.then(|| Self::new(false, Pace::of_health(options), health))
     }
 
-    /// The agent checks of a server, if it has any.
+    /// Creates the agent check state, or returns `None` if agent checks are not configured.
     pub fn of_agent(options: &CheckOptions) -> Option<Self> {
         options.agent.enabled.then(|| Self::new(true, Pace::of_agent(options), Health::new(1, 1)))
     }
@@ -102,53 +102,54 @@ impl Probe {
         self.last.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// What is known now.
+    /// Returns the state after the most recent check.
     pub fn last(&self) -> Last {
         self.lock().clone()
     }
 
-    /// The check is enabled and not paused.
+    /// Returns whether the check is enabled and not paused.
     pub fn is_active(&self) -> bool {
         self.enabled.load(Relaxed) && !self.paused.load(Relaxed)
     }
 
-    /// Not enabled, or counting as up.
+    /// Returns whether the check is disabled or considers the server up.
     pub fn allows_up(&self) -> bool {
         !self.enabled.load(Relaxed) || self.lock().health.is_up()
     }
 
-    /// Sets the counter: by an agent, by command, by leaving maintenance.
+    /// Updates the health counter, for an agent reply, a runtime API command or the end of
+    /// maintenance.
     pub fn set_health(&self, set: impl FnOnce(&mut Health)) {
         set(&mut self.lock().health);
     }
 
-    /// Time to the next check of a server that is `down` or not.
+    /// Returns the time to the next check, given whether the server is `down`.
     pub fn interval(&self, down: bool) -> Duration {
         self.pace.interval(&self.lock().health, down)
     }
 
-    /// Asks its task for something.
+    /// Wakes the check task with a request.
     pub fn ask(&self, wake: Wake) {
         self.asked.fetch_or(wake as u8, Relaxed);
         self.hurry.notify_one();
     }
 
-    /// The check was asked for this since the last look.
+    /// Clears a pending `wake` request and returns whether it was set.
     pub(crate) fn is_asked(&self, wake: Wake) -> bool {
         self.asked.fetch_and(!(wake as u8), Relaxed) & wake as u8 != 0
     }
 
-    /// Says whether results are shared.
+    /// Sets whether results are shared with other nodes.
     pub(crate) fn share(&self, shared: bool) {
         self.shared.store(shared, Relaxed);
     }
 
-    /// What traffic has shown since the last look.
+    /// Takes the pending `observe` result.
     pub(crate) fn take_observed(&self) -> Option<Report> {
         self.observed.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
-    /// Takes over what another found: the counter as it is after many results of that kind, and its words.
+    /// Adopts another node's report and sets the counter to fully up or fully down.
     fn assume(&self, up: bool, report: &Report) {
         let mut last = self.lock();
         let value = if up { last.health.top() } else { 0 };
@@ -159,7 +160,7 @@ impl Probe {
         }
     }
 
-    /// When the next check is due.
+    /// Returns when the next check is due.
     pub(crate) fn due(&self) -> Option<Instant> {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -168,7 +169,8 @@ impl Probe {
         *self.due.lock().unwrap_or_else(PoisonError::into_inner) = Some(due);
     }
 
-    /// Goes on where the checks of the same server under another plan were; with what they found, if they asked the same.
+    /// Copies the check state from the same server in the previous plan. Results and schedule are
+    /// copied only if `healthy` is set, which means that the check is unchanged.
     pub(crate) fn inherit(&self, known: &Self, healthy: bool) {
         self.enabled.store(known.enabled.load(Relaxed), Relaxed);
         self.failures.store(known.failures.load(Relaxed), Relaxed);
@@ -181,14 +183,14 @@ impl Probe {
         }
     }
 
-    /// Takes over a result; gives the counter after it, and true when it is worth a log line.
+    /// Records a result. Returns the updated counter and whether the result should be logged.
     fn take(&self, report: &Report) -> (Health, bool) {
         let mut last = self.lock();
         let before = last.report.status;
         last.report = report.clone();
         last.outcome = report.status.outcome();
         let counted = match last.outcome {
-            // An agent that cannot be asked says nothing about the server.
+            // An unreachable agent does not affect the server's health.
             Outcome::Failed if self.agent && !report.status.has_code() => false,
             _ if report.early => false,
             Outcome::Failed => {
@@ -203,26 +205,27 @@ impl Probe {
     }
 }
 
-/// Errors in a row that traffic showed.
+/// Errors and successes observed in a server's live traffic.
 #[derive(Debug, Default)]
 pub struct Observed {
     errors: AtomicU32,
-    /// How often they led to a reaction (`hanafail`).
+    /// Number of times `on-error` was triggered (`hanafail`).
     pub reactions: AtomicU64,
-    /// Milliseconds since the start of the process of the last good response, where results of checks are shared.
+    /// Time of the last good response, in milliseconds since process start. Maintained only when
+    /// check results are shared.
     answered: AtomicU64,
-    /// Of the last connection that could not be made, or broke.
+    /// Time of the last failed or broken connection, in milliseconds since process start.
     unreached: AtomicU64,
 }
 
 impl Server {
-    /// Takes over the result of a check of this server: the counter, the log line, and what follows for its state.
+    /// Records and logs a check result, then updates the server's state.
     pub fn checked(self: &Arc<Self>, probe: &Probe, report: &Report) {
         self.note(probe, report);
         self.conclude(probe, report);
     }
 
-    /// Takes note of a result: the counter and the log line. Nothing follows for its state.
+    /// Records and logs a check result without changing the server's state.
     pub fn note(&self, probe: &Probe, report: &Report) {
         if report.status.outcome() == Outcome::Neutral {
             probe.lock().report = report.clone();
@@ -237,14 +240,15 @@ impl Server {
         }
     }
 
-    /// The state that a result leads to, which [`Self::note`] has taken; none: to no other.
+    /// Returns the state implied by a result already recorded with [`Self::note`], or `None` for no
+    /// change.
     pub fn conclusion(&self, probe: &Probe, report: &Report) -> Option<Operational> {
         let other_probe_allows =
             || [&self.check, &self.agent].into_iter().flatten().all(|probe| probe.allows_up());
         match report.status.outcome() {
             Outcome::Failed if probe.agent && report.status != Status::L7Status => None,
             Outcome::Failed if probe.lock().health.value() == 0 => Some(Operational::Stopped),
-            // An agent does not undo what the health check asks for.
+            // An agent cannot override a stopping state set by the health check.
             Outcome::Passed if probe.agent && self.state() == Operational::Stopping => None,
             Outcome::Passed if other_probe_allows() => Some(Operational::Running),
             Outcome::Conditional if !probe.agent && other_probe_allows() => Some(Operational::Stopping),
@@ -252,7 +256,8 @@ impl Server {
         }
     }
 
-    /// Takes a state that others have agreed upon, with what one of them found; true when it changed.
+    /// Applies a state agreed by the cluster, along with one node's report. Returns whether the
+    /// state changed.
     pub fn adopt(self: &Arc<Self>, probe: &Probe, to: Operational, report: &Report) -> bool {
         let up = to != Operational::Stopped;
         if probe.lock().health.is_up() != up {
@@ -268,14 +273,15 @@ impl Server {
         }
     }
 
-    /// Why the state changes.
+    /// Returns the cause to log with a state change.
     fn cause<'a>(&self, report: &'a Report) -> Cause<'a> {
-        // What the log line of the check has said already is not said again.
+        // Do not repeat the reason if the check result has already been logged.
         let told = self.farm.announcer().is_some_and(|announcer| announcer.tells_checks());
         if told { Cause::Unsaid } else { Cause::Check(report) }
     }
 
-    /// Takes note of what traffic showed (`observe`). Costs two loads where the server is not observed.
+    /// Records an event from live traffic (`observe`). Costs two loads if the server is not
+    /// observed.
     #[inline]
     pub fn observe(self: &Arc<Self>, event: Event) {
         if let Some(probe) = self.check.as_deref().filter(|probe| probe.shared.load(Relaxed)) {
@@ -292,7 +298,7 @@ impl Server {
         }
     }
 
-    /// What this node sees of the server by itself, for those who decide together with others.
+    /// Timestamps a local traffic event as evidence for the cluster's health decision.
     fn experience(&self, probe: &Probe, event: Event) {
         let at = match event {
             Event::GoodResponse => &self.observed.answered,
@@ -300,14 +306,14 @@ impl Server {
             _ => return,
         };
         let now = clock::millis();
-        // A line that all threads write is not written more often than it has to be.
+        // All threads share this cache line, so write it at most once per millisecond.
         if at.load(Relaxed) != now && at.swap(now, Relaxed) != now && event != Event::GoodResponse {
             probe.ask(Wake::Look);
         }
     }
 
-    /// How long ago traffic had a good response from it, if no connection to it has failed since. Kept where results of
-    /// checks are shared.
+    /// Returns the time since the last good response, unless a connection has failed since.
+    /// Maintained only when check results are shared.
     pub fn answered(&self) -> Option<Duration> {
         let (answered, unreached) =
             (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));
@@ -315,7 +321,8 @@ impl Server {
         (answered > unreached).then(|| Duration::from_millis(age))
     }
 
-    /// How long ago a connection to it failed, if there was no good response since. Kept as [`Self::answered`] is.
+    /// Returns the time since the last failed connection, unless a good response followed. Like
+    /// [`Self::answered`], maintained only when check results are shared.
     pub fn unreached(&self) -> Option<Duration> {
         let (answered, unreached) =
             (self.observed.answered.load(Relaxed), self.observed.unreached.load(Relaxed));

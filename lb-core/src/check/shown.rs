@@ -1,10 +1,10 @@
-//! What a server's checks say of its state, in words.
+//! Formats a server's check state for display.
 
 use super::{Last, Probe, RISE};
 use crate::server::{Operational, Server, admin};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// What of a server's state its checks say: `UP`, `DOWN 1/2`, `no check`.
+/// Returns the check-related part of a server's status, such as `UP`, `DOWN 1/2` or `no check`.
 pub(crate) fn shown(server: &Server) -> String {
     let tracked = server.tracked();
     let followed = tracked.as_deref().unwrap_or(server);
@@ -37,7 +37,7 @@ pub(crate) fn shown(server: &Server) -> String {
             (Some(agent), _) if agent.health.value() == 0 => "DOWN (agent)".into(),
             (_, Some(check)) if check.health.value() == 0 => "DOWN".into(),
             (None, None) => "DOWN".into(),
-            // The count is that of the health check, though it may be disabled or there be none.
+            // Show the health check's counter, even if that check is disabled or absent.
             _ => {
                 let check = followed.check.as_deref().map(|probe| probe.last().health);
                 let (value, rise) = check.map_or((0, RISE), |health| (health.value(), health.rise()));

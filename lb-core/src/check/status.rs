@@ -1,28 +1,29 @@
-//! What checks find: codes, texts and numbers that programs read (management guide 9.1 "check_status").
+//! Check results with their codes, descriptions and numeric values (management guide 9.1
+//! "check_status").
 
 use haproxy_cfg_parser::model;
 
-/// What a result says about the server; the number is that of `show servers state`.
+/// Effect of a check result on the server. The discriminants are those of `show servers state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Outcome {
-    /// Nothing yet.
+    /// No result yet.
     #[default]
     Unknown = 0,
-    /// The check ended and says nothing.
+    /// The check finished without affecting the server's health.
     Neutral = 1,
-    /// The server is not well.
+    /// The server is unhealthy.
     Failed = 2,
-    /// The server is well.
+    /// The server is healthy.
     Passed = 3,
-    /// The server is well, and wants no new sessions.
+    /// The server is healthy but accepts no new sessions.
     Conditional = 4,
 }
 
-/// The result of a check; the number is that of `show servers state`.
+/// Detailed result of a check. The discriminants are those of `show servers state`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
-#[allow(missing_docs)] // each has its text in the table
+#[allow(missing_docs)] // `text` describes each variant
 pub enum Status {
     Unknown = 0,
     #[default]
@@ -72,32 +73,32 @@ impl Status {
         }
     }
 
-    /// What it says about the server.
+    /// Returns this status's effect on the server.
     pub const fn outcome(self) -> Outcome {
         self.row().0
     }
 
-    /// The short name: `L4OK`.
+    /// Returns the short name, such as `L4OK`.
     pub const fn code(self) -> &'static str {
         self.row().1
     }
 
-    /// The text: `Layer4 check passed`.
+    /// Returns the description, such as `Layer4 check passed`.
     pub const fn text(self) -> &'static str {
         self.row().2
     }
 
-    /// A code of the protocol belongs to it.
+    /// Returns whether this status comes with a protocol code.
     pub fn has_code(self) -> bool {
         self > Self::L7Response
     }
 
-    /// A check has ended.
+    /// Returns whether this status is the result of a finished check.
     pub fn is_result(self) -> bool {
         self >= Self::Checked
     }
 
-    /// The status of that number; none where there is none.
+    /// Converts a `show servers state` number to a status.
     pub fn of(number: u8) -> Option<Self> {
         use Status::*;
         const ALL: [Status; 19] = [
@@ -124,7 +125,7 @@ impl Status {
         ALL.into_iter().find(|status| *status as u8 == number)
     }
 
-    /// The status that a configuration names.
+    /// Parses a status name as used in the configuration, such as `L7OK`.
     pub fn named(name: &str) -> Option<Self> {
         const NAMED: [Status; 11] = [
             Status::L4Ok,
@@ -143,39 +144,40 @@ impl Status {
     }
 }
 
-/// What a finished check found.
+/// The result of a finished check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The result.
+    /// The check's status.
     pub status: Status,
-    /// A code of the protocol: an HTTP status, an exit code.
+    /// Protocol code, such as an HTTP status or an exit code.
     pub code: i32,
-    /// A text about it; at most [`INFO`] bytes are kept.
+    /// Description of the result, truncated to [`INFO`] bytes.
     pub info: Vec<u8>,
-    /// How long the check took, in milliseconds; none where nothing was asked (`observe`).
+    /// Duration of the check in milliseconds; `None` for results from `observe`.
     pub duration: Option<u64>,
-    /// The check was made and over before its time, because somebody asked, and found what the last one did: it tells how the server is
-    /// now, and counts neither towards `rise` nor towards `fall`.
+    /// Set for an on-demand check that finished before the next was due and repeated the previous
+    /// outcome. Such a check confirms the current state but counts towards neither `rise` nor
+    /// `fall`.
     pub early: bool,
 }
 
-/// Longest text of a result.
+/// Maximum length of a report's description, in bytes.
 pub const INFO: usize = 127;
 
 impl Report {
-    /// A result without a code.
+    /// Creates a report without a protocol code.
     pub fn new(status: Status, info: impl Into<Vec<u8>>) -> Self {
         let mut info = info.into();
         info.truncate(info.iter().position(|byte| *byte == 0).unwrap_or(INFO).min(INFO));
         Self { status, info, ..Self::default() }
     }
 
-    /// The status with a code.
+    /// Sets the report's protocol code.
     pub fn with_code(self, code: i32) -> Self {
         Self { code, ..self }
     }
 
-    /// `, reason: TEXT, code: N, info: "TEXT", check duration: Nms`, as log lines have it.
+    /// Formats the report for logs: `, reason: TEXT, code: N, info: "TEXT", check duration: Nms`.
     pub fn describe(&self) -> String {
         use std::fmt::Write;
         let mut out = format!(", reason: {}", self.status.text());
@@ -192,7 +194,7 @@ impl Report {
     }
 }
 
-/// Text in which what is not printable, and what would end it, is `<HEX>`.
+/// Escapes non-printable bytes, quotes and angle brackets as `<HEX>`.
 fn escaped(text: &[u8]) -> String {
     let mut out = String::with_capacity(text.len());
     for byte in text {

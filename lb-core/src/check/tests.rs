@@ -15,7 +15,7 @@ use std::sync::{Arc, Mutex};
 use std::thread::sleep;
 use std::time::Duration;
 
-/// A server that one error in traffic turns down.
+/// Creates a server that a single traffic error marks down.
 fn observed() -> Arc<Server> {
     let edit = |line: &mut haproxy_cfg_parser::model::ServerLine| {
         line.check.enabled = true;
@@ -78,10 +78,10 @@ fn what_others_have_agreed_on_is_taken_with_its_words() {
     assert!(server.state() == Operational::Running && probe.last().health.is_full());
 }
 
-/// Asks for the next check as soon as one has ended, until there were so many.
+/// Policy that requests another check as soon as one ends, until `checks` have run.
 struct Impatient {
     checks: AtomicUsize,
-    /// What was found: whether it counts, and the counter after it.
+    /// For each check: whether it counted, and the health counter afterwards.
     found: Mutex<Vec<(bool, u32)>>,
     done: tokio::sync::Notify,
 }
@@ -98,7 +98,7 @@ impl ProbePolicy for Impatient {
     }
 }
 
-/// The server of a plan, checked by a policy that asks for so many checks without a pause.
+/// Runs `checks` back-to-back checks on one server whose counter starts at `health`.
 fn hurried(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<(bool, u32)>) {
     let text = format!("backend b\n server s 127.0.0.1:{port} check inter 1h rise 2 fall 3\n");
     let plan = Arc::new(plan(&text, None).unwrap());
@@ -107,7 +107,7 @@ fn hurried(port: u16, health: u32, checks: usize) -> (Arc<Server>, Vec<(bool, u3
     (server, driven(&plan, checks))
 }
 
-/// Has a plan's servers checked so many times; what was found.
+/// Runs `checks` checks on a plan's servers and returns the recorded results.
 fn driven(plan: &Arc<Plan>, checks: usize) -> Vec<(bool, u32)> {
     let policy = Arc::new(Impatient {
         checks: AtomicUsize::new(checks),
@@ -143,7 +143,7 @@ fn an_agent_is_heeded_before_its_connection_ends() {
 
 #[test]
 fn checks_that_are_asked_for_before_their_time_do_not_count_again() {
-    // Bound and not listening: nobody else takes it, and it refuses.
+    // A bound socket that is not listening reserves the port and refuses connections.
     let refuses = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     refuses.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let port = refuses.local_addr().unwrap().as_socket_ipv4().unwrap().port();

@@ -1,4 +1,4 @@
-//! The checks of known protocols, as scripts.
+//! Scripts for the built-in protocol checks.
 
 use super::protocol::{self, Read};
 use super::{Action, Code, Connect, Expect, Search, Send, Step, Text};
@@ -7,7 +7,7 @@ use crate::check::Status;
 use haproxy_cfg_parser::model::CheckKind;
 use haproxy_cfg_parser::raw;
 
-/// The steps of a kind; none: it is no script, or one of the configuration.
+/// Returns the steps of a built-in protocol check, or `None` for other kinds of check.
 pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
     let steps = match kind {
         CheckKind::Redis => vec![
@@ -69,18 +69,18 @@ pub(super) fn steps(kind: &CheckKind) -> Option<Vec<Step>> {
     };
     let mut steps = numbered(steps);
     if let (CheckKind::Spop, Some(answer)) = (kind, steps.last_mut()) {
-        // To connect counts as a step.
+        // The implicit connect counts as a step.
         answer.number = 3;
     }
     Some(steps)
 }
 
-/// The question to an agent, and its answer.
+/// Returns the steps of an agent check: send `agent-send` if set, then read the reply.
 pub(super) fn agent(question: Option<&str>) -> Vec<Step> {
     let question = question.map(|text| send(&raw::bytes(text)));
     let mut steps = numbered(question.into_iter().chain([custom(protocol::agent, None)]).collect());
     if let Some(answer) = steps.last_mut() {
-        // A question that is not asked counts as a step.
+        // The send counts as a step even without `agent-send`.
         answer.number = 2;
     }
     steps
@@ -108,7 +108,7 @@ fn regex(text: &str, binary: bool) -> Option<Search> {
     Some(if binary { Search::BinaryRegex(regex) } else { Search::Regex(regex) })
 }
 
-/// An expectation of which nothing else is said.
+/// Creates an `expect` step for `pattern` with default options.
 pub(super) fn search(pattern: Search) -> Expect {
     Expect {
         inverse: false,
@@ -124,7 +124,7 @@ pub(super) fn search(pattern: Search) -> Expect {
     }
 }
 
-/// RFC 5321: a greeting, the hello, and a farewell.
+/// Returns the SMTP check (RFC 5321): read the greeting, send the hello, then QUIT.
 fn smtp(hello: &str) -> Option<Vec<Action>> {
     let code = || Some(Code::Digits(3));
     let good = |pattern: &str, min_recv, on_success| {
@@ -153,16 +153,17 @@ fn smtp(hello: &str) -> Option<Vec<Action>> {
     ])
 }
 
-/// A start-up message of version 3 with the user's name.
+/// Builds a PostgreSQL protocol 3 startup message for `user`.
 fn pgsql_hello(user: &str) -> Vec<u8> {
     let length = u32::try_from(user.len() + 15).unwrap_or(u32::MAX);
     [&length.to_be_bytes()[..], b"\x00\x03\x00\x00user\0", user.as_bytes(), b"\0\0"].concat()
 }
 
-/// The user's name without a password, and a farewell. `old`: as before version 4.1.
+/// Builds a MySQL login packet without a password, followed by `COM_QUIT`. `old` selects the
+/// pre-4.1 format.
 fn mysql_hello(user: &str, old: bool) -> Vec<u8> {
     const OLD: &[u8] = b"\x00\x80\x00\x00\x01";
-    // Capabilities, largest packet, character set UTF-8, and 23 zeroes.
+    // Capability flags, maximum packet size, UTF-8 character set and 23 reserved bytes.
     const NEW: [u8; 32] = {
         let mut head = [0; 32];
         head[1] = 0x82;
@@ -176,17 +177,18 @@ fn mysql_hello(user: &str, old: bool) -> Vec<u8> {
     [&[a, b, c, 1][..], &content, b"\x01\0\0\0\x01"].concat()
 }
 
-/// A hello of SPOP 2.0 that says that it is for health only.
+/// SPOP 2.0 HELLO frame with the `healthcheck` flag set.
 const SPOP_HELLO: &[u8] = b"\0\0\0\x4e\x01\0\0\0\x01\0\0\x12supported-versions\x08\x032.0\x0emax-frame-size\x03\xfc\xf0\x06\x0ccapabilities\x08\0\x0bhealthcheck\x11";
 
-/// A hello of SSLv3 with the time in it, which every server of SSL or TLS answers, if only with an alert.
+/// Builds a timestamped SSLv3 ClientHello. Every SSL or TLS server responds to it, if only with an
+/// alert.
 pub(super) fn ssl_hello(seconds: u32) -> Vec<u8> {
     let mut ciphers = Vec::with_capacity(78);
     for cipher in (0x01..=0x1b_u16).chain(0x2f..=0x3a) {
         ciphers.extend_from_slice(&cipher.to_be_bytes());
     }
     [
-        // A handshake record of 0x79 bytes, a client hello of 0x75.
+        // A handshake record of 0x79 bytes containing a ClientHello of 0x75 bytes.
         &b"\x16\x03\x00\x00\x79\x01\x00\x00\x75\x03\x00"[..],
         &seconds.to_be_bytes(),
         b"HAPROXYSSLCHK\nHAPROXYSSLCHK\n",
@@ -201,7 +203,7 @@ pub(super) fn ssl_hello(seconds: u32) -> Vec<u8> {
 mod tests {
     use super::*;
 
-    /// With what their server's line says of connections: a PROXY header, a SOCKS proxy.
+    /// Built-in checks must honour the `server` line's PROXY protocol and SOCKS settings.
     #[test]
     fn connections_are_the_servers() {
         let user = || "u".to_owned();

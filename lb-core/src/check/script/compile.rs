@@ -1,4 +1,4 @@
-//! From the lines of a configuration to a script.
+//! Compiles check directives into scripts.
 
 use super::builtin::{self, search};
 use super::request::Request;
@@ -17,10 +17,10 @@ use haproxy_cfg_parser::model::{
 };
 use haproxy_cfg_parser::raw;
 
-/// Expressions of checks see what rules on a response see: the answer, the server, the backend.
+/// Check expressions have the same scope as response rules: the response, server and backend.
 const PLACE: Place = Place::HttpResponse;
 
-/// The health check of a proxy's servers.
+/// Compiles the health check script for a proxy's servers.
 pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script {
     let checks = &proxy.checks;
     let http = matches!(checks.kind, CheckKind::Http(_));
@@ -42,7 +42,7 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
                 let number = steps.len() + 1;
                 steps.push(Step { action: Action::Expect(Box::new(expect)), comment: None, number });
             } else if request.is_some() {
-                // Lines of the configuration are counted without the request that it leaves to the option.
+                // Step numbers do not count the request that `option httpchk` inserted.
                 steps.iter_mut().for_each(|step| step.number = step.number.saturating_sub(1).max(1));
             }
             steps
@@ -52,7 +52,7 @@ pub(crate) fn checks(proxy: &model::Proxy, context: &mut Context<'_>) -> Script 
     script(steps, http, told, checks.disable_on_404 && http)
 }
 
-/// The question to a server's agent.
+/// Compiles the agent check script, which sends `question` first if given.
 pub(crate) fn agent(question: Option<&str>) -> Script {
     script(builtin::agent(question), false, false, false)
 }
@@ -68,7 +68,7 @@ fn script(mut steps: Vec<Step>, http: bool, told: bool, disable_on_404: bool) ->
     Script { steps, http, told, evaluates, disable_on_404 }
 }
 
-/// A search starts over from the first inverse expectation of those that stand together.
+/// Sets each `expect` step's restart point to the first inverted `expect` in its consecutive run.
 fn set_heads(steps: &mut [Step]) {
     let (mut head, mut chain) = (None, false);
     for (index, step) in steps.iter_mut().enumerate() {
@@ -124,7 +124,8 @@ impl Action {
     }
 }
 
-/// The steps of lines; comments go to the lines behind them. What is wrong is recorded and left out.
+/// Compiles check directives into steps. A `comment` attaches to the steps after it. Invalid
+/// directives are reported and skipped.
 fn configured(lines: &[CheckStep], checks: &model::Checks, context: &mut Context<'_>) -> Vec<Step> {
     let mut steps: Vec<Step> = Vec::with_capacity(lines.len());
     let mut comment: Option<(String, Option<&'static str>)> = None;
@@ -134,7 +135,7 @@ fn configured(lines: &[CheckStep], checks: &model::Checks, context: &mut Context
             continue;
         }
         let kind = line.kind();
-        // A comment is for the lines of one kind that follow it.
+        // A `comment` applies only to the following run of directives of one kind.
         if let Some((_, of)) = &mut comment
             && *of.get_or_insert(kind) != kind
         {
@@ -194,7 +195,7 @@ fn template(text: &CheckText, context: &mut Context<'_>) -> Option<Template> {
     })
 }
 
-/// `speaks_http`: the check itself speaks HTTP.
+/// Compiles a `connect` directive. `speaks_http` is set for HTTP checks.
 fn connection(
     connect: &CheckConnect,
     speaks_http: bool,

@@ -1,4 +1,4 @@
-//! Whether an answer is what was expected: a pure function of the bytes so far.
+//! Evaluates `expect` steps as a pure function of the bytes received so far.
 
 use super::request::hex;
 use super::response::Answer;
@@ -9,33 +9,33 @@ use crate::exchange::Exchange;
 use crate::sample::Type;
 use memchr::memmem;
 
-/// What a look at the answer gave.
+/// Result of evaluating an `expect` step.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Look {
     /// More bytes are needed.
     Wait,
-    /// As expected.
+    /// The expectation holds; continue with the next step.
     Pass,
-    /// The check has its result.
+    /// The check is finished, with this result.
     Done(Report),
 }
 
-/// The answer, and what it is evaluated with.
+/// The received data and the context for evaluating an `expect` step.
 pub(super) struct View<'a> {
-    /// The bytes so far.
+    /// The bytes received so far.
     pub(super) input: &'a [u8],
-    /// No more will come.
+    /// Whether the input is complete.
     pub(super) last: bool,
-    /// The status of an HTTP answer.
+    /// Status code, for an HTTP response.
     pub(super) code: i32,
-    /// For formats and expressions; none where the script has none.
+    /// Context for formats and expressions; `None` if the script has none.
     pub(super) exchange: Option<&'a Exchange>,
 }
 
-/// What of an answer did not fit.
+/// Details of a failed expectation.
 struct Misfit {
     status: Status,
-    /// A text that stands in for the general one.
+    /// Description that replaces the generic one.
     info: Option<Vec<u8>>,
     matched: bool,
 }
@@ -47,7 +47,7 @@ impl Misfit {
 }
 
 impl Script {
-    /// Looks at the bytes of an answer.
+    /// Evaluates an `expect` step against raw response bytes.
     pub(super) fn look(&self, step: &Step, expect: &Expect, view: &View<'_>) -> Look {
         if let Search::Protocol(read) = &expect.pattern {
             if !view.last && view.input.len() < expect.min_recv.unwrap_or(1) {
@@ -70,7 +70,7 @@ impl Script {
         self.steps.last().is_some_and(|last| std::ptr::eq(last, step))
     }
 
-    /// Whether the pattern is in the bytes; none: more are needed.
+    /// Returns whether the input matches the pattern, or `None` if more bytes are needed.
     fn search(&self, expect: &Expect, view: &View<'_>) -> Result<Option<bool>, Misfit> {
         let (input, last) = (view.input, view.last);
         if input.is_empty() && last {
@@ -110,11 +110,12 @@ impl Script {
             }
             Search::Status(_) | Search::StatusRegex(_) | Search::Header { .. } | Search::Protocol(_) => false,
         };
-        // Where no length is given, what is missing may still come.
+        // Without `min-recv`, keep waiting, because a match may still arrive.
         Ok(if !found && !last && expect.min_recv.is_none() { None } else { Some(found) })
     }
 
-    /// Looks at an HTTP answer. `was_up`: the server counts as up, so that a 404 may take it out softly.
+    /// Evaluates an `expect` step against an HTTP response. `disable-on-404` applies only if the
+    /// server `was_up`.
     pub(super) fn look_http(
         &self,
         step: &Step,
@@ -177,12 +178,12 @@ impl Script {
         }
     }
 
-    /// The result of an HTTP answer with a body that cannot be read.
+    /// Returns the failure for an HTTP response with a malformed body.
     pub(super) fn bad_body(&self, step: &Step, expect: &Expect, view: &View<'_>) -> Look {
         self.fail(step, expect, view, Misfit { status: Status::L7Response, info: None, matched: false })
     }
 
-    /// The result of an answer that did not fit.
+    /// Builds the failure report for a response that did not meet the expectation.
     fn fail(&self, step: &Step, expect: &Expect, view: &View<'_>, misfit: Misfit) -> Look {
         let mut info = match (misfit.info.filter(|info| !info.is_empty()), &expect.on_error) {
             (Some(info), _) => info,
@@ -230,7 +231,7 @@ impl Script {
         Look::Done(Report::new(misfit.status, info).with_code(code))
     }
 
-    /// The result after the last step, an expectation that held.
+    /// Builds the success report for a script that ends with an `expect` step.
     pub(super) fn passed(&self, expect: &Expect, view: &View<'_>) -> Report {
         let info = match &expect.on_success {
             Some(text) => text.of(view),
@@ -243,7 +244,7 @@ impl Script {
 }
 
 impl Expect {
-    /// `status-code`.
+    /// Evaluates `status-code`.
     fn code(&self, view: &View<'_>) -> Option<i32> {
         match self.code.as_ref()? {
             Code::Expr(expr) => {
@@ -260,7 +261,7 @@ impl Expect {
         }
     }
 
-    /// How a timeout's message names the pattern.
+    /// Describes the pattern for a timeout message.
     pub(super) fn describe(&self) -> Vec<u8> {
         let quoted = |kind: &str, text: &[u8]| [b" (expect ", kind.as_bytes(), b" '", text, b"')"].concat();
         match &self.pattern {
@@ -296,7 +297,8 @@ impl Text {
     }
 }
 
-/// Whether a header fits. `full`: its value is one; else commas part it.
+/// Returns whether any header matches. With `full` the value is matched whole, otherwise as a
+/// comma-separated list.
 fn header(
     full: bool,
     name: &Match,
@@ -318,7 +320,7 @@ fn header(
     }))
 }
 
-/// A comparison with its text.
+/// A header match with its format already evaluated.
 enum Prepared<'a> {
     Exact(Vec<u8>),
     Prefix(Vec<u8>),
@@ -337,7 +339,7 @@ impl Match {
                     "log-format string evaluated to an empty string",
                 ));
             }
-            // Header names have no case.
+            // Header names are case-insensitive.
             Ok(if lower { text.to_ascii_lowercase() } else { text })
         };
         Ok(match self {

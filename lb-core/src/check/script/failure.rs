@@ -1,4 +1,4 @@
-//! Results of checks in which something went wrong, in HAProxy's words.
+//! Failure reports for checks, with HAProxy's wording.
 
 use super::{Action, Connect, Expect, Script, Search, Step};
 use crate::check::{Report, Status};
@@ -8,7 +8,8 @@ use nix::errno::Errno;
 use std::io;
 
 impl Script {
-    /// The server has said nothing where its protocol has something. None: the expectation itself says what that means.
+    /// Returns the report for an empty response, or `None` if the `expect` step evaluates it as
+    /// usual.
     pub(super) fn empty(&self, step: &Step, expect: &Expect) -> Option<Report> {
         match &expect.pattern {
             _ if self.http => Some(Report::new(Status::SocketError, "")),
@@ -20,7 +21,7 @@ impl Script {
         }
     }
 
-    /// There is no connection.
+    /// Returns the report for a failed connection attempt.
     pub(super) fn not_connected(&self, step: &Step, error: ConnectError) -> Report {
         let (status, mut text) = match error {
             ConnectError::Timeout => (Status::L4Timeout, Vec::new()),
@@ -33,7 +34,7 @@ impl Script {
         Report::new(status, text)
     }
 
-    /// There is a connection, and no TLS session on it.
+    /// Returns the report for a failed TLS handshake.
     pub(super) fn not_encrypted(&self, step: &Step, failure: &Failure) -> Report {
         let (status, mut text) = match failure {
             Failure::Timeout => (Status::L6Timeout, Vec::new()),
@@ -43,13 +44,13 @@ impl Script {
         Report::new(status, text)
     }
 
-    /// Time is over.
+    /// Returns the report for a timeout.
     pub(super) fn timed_out(&self, step: &Step, expect: Option<&Expect>) -> Report {
         let status = expect.and_then(|expect| expect.timeout).unwrap_or(Status::L7Timeout);
         Report::new(status, self.at_step(step))
     }
 
-    /// The connection broke.
+    /// Returns the report for an I/O error on an established connection.
     pub(super) fn broken(&self, step: &Step, error: &io::Error) -> Report {
         let name = error.raw_os_error().map(|code| format!("{:?} returned by OS ", Errno::from_raw(code)));
         let mut text = match name {
@@ -62,7 +63,7 @@ impl Script {
         Report::new(Status::SocketError, text)
     }
 
-    /// Where a script of the configuration was when its connection failed.
+    /// Describes the step at which a configured `tcp-check` failed.
     fn at_step(&self, step: &Step) -> Vec<u8> {
         if !self.told {
             return Vec::new();
@@ -87,7 +88,7 @@ impl Script {
     }
 }
 
-/// The system's text of an error.
+/// Returns the operating system's description of an error.
 fn describe(error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(code) => Errno::from_raw(code).desc().to_owned(),
@@ -95,7 +96,8 @@ fn describe(error: &io::Error) -> String {
     }
 }
 
-/// What the network said at once has another form than what it said later.
+/// Describes a connect error. Immediate errors are worded differently from those reported
+/// asynchronously.
 fn refused(error: &io::Error) -> Vec<u8> {
     let later = [libc::ECONNREFUSED, libc::ECONNRESET, libc::EHOSTUNREACH, libc::ETIMEDOUT];
     let text = describe(error);

@@ -1,5 +1,5 @@
-//! Checks as scripts: connections, what is sent, what is expected (manual 4.2 "tcp-check", "http-check"). The checks of
-//! known protocols are scripts too.
+//! Check scripts made of connect, send and expect steps (manual 4.2 "tcp-check", "http-check").
+//! Built-in protocol checks are scripts too.
 
 mod builtin;
 mod compile;
@@ -22,27 +22,27 @@ use crate::server::ServerAddress;
 use crate::tls::Protocols;
 use request::Request;
 
-/// A compiled check.
+/// A compiled check script.
 #[derive(Debug)]
 pub struct Script {
     steps: Vec<Step>,
-    /// Answers are HTTP responses.
+    /// Whether responses are parsed as HTTP.
     http: bool,
-    /// The steps are told by number: a `tcp-check` of the configuration.
+    /// Whether this is a configured `tcp-check`, whose messages include step numbers.
     told: bool,
-    /// Something in it is evaluated anew for each check.
+    /// Whether the script has expressions or formats to evaluate on each run.
     evaluates: bool,
     /// `http-check disable-on-404`.
     disable_on_404: bool,
 }
 
 impl Script {
-    /// Something in it is evaluated anew for each check.
+    /// Returns whether the script has expressions or formats to evaluate on each run.
     pub(super) fn evaluates(&self) -> bool {
         self.evaluates
     }
 
-    /// What follows a step sends, or there is nothing more.
+    /// Returns whether the step after `index` is a send, or the script ends there.
     fn is_quiet_after(&self, index: usize) -> bool {
         let next = self.steps.iter().skip(index + 1).find(|step| !matches!(step.action, Action::Variable(_)));
         next.is_none_or(|next| matches!(next.action, Action::Send(_) | Action::Request(_)))
@@ -53,7 +53,7 @@ impl Script {
 struct Step {
     action: Action,
     comment: Option<String>,
-    /// As messages count it, from 1; 0 for the connection that no line asks for.
+    /// One-based step number for messages; 0 for the implicit initial connection.
     number: usize,
 }
 
@@ -71,23 +71,23 @@ struct Connect {
     address: Option<ServerAddress>,
     port: Option<u16>,
     port_expr: Option<Expr>,
-    /// Closes with a handshake and not with a reset.
+    /// Close gracefully instead of with a reset.
     linger: bool,
-    /// No line asks for it.
+    /// Set for the initial connection added when the script has no leading `connect`.
     implicit: bool,
-    /// As the server's line has it (`default`).
+    /// `default`: use the check settings of the `server` line.
     default: bool,
-    /// A PROXY header goes first.
+    /// Send a PROXY protocol header first.
     send_proxy: bool,
     /// The check goes through the server's SOCKS4 proxy.
     via_socks4: bool,
-    /// TLS comes next.
+    /// Use TLS.
     ssl: bool,
-    /// The name that it asks for.
+    /// Server name to send in SNI.
     sni: Option<String>,
-    /// Protocols that are offered for ALPN.
+    /// Protocols to offer in ALPN.
     protocols: Option<Protocols>,
-    /// `proto`: HTTP/2 is spoken, or HTTP/1.
+    /// `proto`: `true` for HTTP/2, `false` for HTTP/1.
     protocol: Option<bool>,
 }
 
@@ -95,9 +95,9 @@ struct Connect {
 enum Send {
     Bytes(Vec<u8>),
     Format(Format),
-    /// A format of hexadecimal digits.
+    /// A log format that yields hexadecimal digits.
     Binary(Format),
-    /// A TLS hello, which has the time in it.
+    /// An SSLv3 ClientHello, built at send time because it includes a timestamp.
     Hello,
 }
 
@@ -105,7 +105,7 @@ enum Send {
 struct Expect {
     inverse: bool,
     pattern: Search,
-    /// Bytes to wait for; none: as long as nothing matches.
+    /// `min-recv`: bytes to wait for. Without it, reading continues until the pattern matches.
     min_recv: Option<usize>,
     ok: Option<Status>,
     error: Option<Status>,
@@ -113,26 +113,28 @@ struct Expect {
     on_success: Option<Text>,
     on_error: Option<Text>,
     code: Option<Code>,
-    /// Where the search goes on when more bytes come: the first of the inverse expectations before it.
+    /// Step at which matching restarts when more data arrives: the first inverted `expect` in the
+    /// same run of `expect` steps, or this step.
     head: usize,
 }
 
-/// A text about an answer.
+/// Source of a check result's description.
 #[derive(Debug)]
 enum Text {
     Fixed(&'static str),
     Format(Format),
-    /// The answer's first line, without so many bytes before it and the blanks that follow them.
+    /// The response's first line, after skipping the given number of bytes and any whitespace that
+    /// follows them.
     Line(usize),
-    /// The answer without so many bytes before it.
+    /// The whole response, after skipping the given number of bytes.
     Rest(usize),
 }
 
-/// Where the code of a result comes from.
+/// Source of a check result's protocol code.
 #[derive(Debug)]
 enum Code {
     Expr(Expr),
-    /// The digits that the answer starts with.
+    /// The response's leading digits, up to the given count.
     Digits(usize),
 }
 
@@ -151,11 +153,11 @@ enum Search {
         name: Match,
         value: Option<Match>,
     },
-    /// What a protocol's own function makes of the answer.
+    /// A protocol-specific function that evaluates the response.
     Protocol(protocol::Read),
 }
 
-/// How a name or a value is compared.
+/// Matching method for a header name or value.
 #[derive(Debug)]
 enum Match {
     Exact(Template),
@@ -165,7 +167,7 @@ enum Match {
     Regex(Pattern),
 }
 
-/// Bytes, or a format that makes them.
+/// Literal bytes or a log format.
 #[derive(Debug)]
 enum Template {
     Bytes(Vec<u8>),

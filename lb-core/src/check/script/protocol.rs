@@ -1,28 +1,30 @@
-//! Answers of protocols that no pattern can tell: MySQL, LDAP, SPOP. Pure functions of the bytes; whatever comes, they end.
+//! Response parsers for protocols that a pattern cannot match: MySQL, LDAP and SPOP. They are pure
+//! and terminate on any input.
 
 use super::expect::{Look, View};
 use crate::check::{Report, Status};
 
-/// Looks at an answer; true for the last step of its script.
+/// Evaluates a response. The flag is set for the script's last step.
 pub(super) type Read = fn(&View<'_>, bool) -> Look;
 
 fn done(status: Status, code: i32, info: &[u8]) -> Look {
     Look::Done(Report::new(status, info).with_code(code))
 }
 
-/// More may come, or what is there is too short.
+/// Waits for more data, or fails if the truncated input is complete.
 fn short(view: &View<'_>) -> Look {
     if view.last { done(Status::L7Response, 0, b"") } else { Look::Wait }
 }
 
-/// The length and the content of the MySQL packet at the start of `bytes`, after its four bytes of header.
+/// Returns the payload of the MySQL packet at the start of `bytes`, which follows a four-byte
+/// header.
 fn packet(bytes: &[u8]) -> Option<&[u8]> {
     let [a, b, c, _, rest @ ..] = bytes else { return None };
     let length = usize::from(*a) | usize::from(*b) << 8 | usize::from(*c) << 16;
     rest.get(..length)
 }
 
-/// The packet that starts at `at`.
+/// Evaluates the MySQL packet at offset `at`.
 fn mysql_at(view: &View<'_>, at: usize, last_step: bool) -> Look {
     let Some(content) = view.input.get(at..).and_then(packet) else { return short(view) };
     if let [0xff, rest @ ..] = content {
@@ -36,17 +38,17 @@ fn mysql_at(view: &View<'_>, at: usize, last_step: bool) -> Look {
     if !last_step {
         return Look::Pass;
     }
-    // The handshake names the server's version.
+    // The handshake packet contains the server version.
     let version = view.input.get(5..).unwrap_or_default();
     done(Status::L7Ok, 0, version.split(|byte| *byte == 0).next().unwrap_or_default())
 }
 
-/// MySQL's initial handshake.
+/// Evaluates MySQL's initial handshake packet.
 pub(super) fn mysql_handshake(view: &View<'_>, last_step: bool) -> Look {
     mysql_at(view, 0, last_step)
 }
 
-/// What MySQL says to the user's name, behind its handshake.
+/// Evaluates MySQL's response to the login packet, which follows the handshake.
 pub(super) fn mysql_answer(view: &View<'_>, last_step: bool) -> Look {
     match packet(view.input) {
         Some(handshake) => mysql_at(view, 4 + handshake.len(), last_step),
@@ -54,7 +56,7 @@ pub(super) fn mysql_answer(view: &View<'_>, last_step: bool) -> Look {
     }
 }
 
-/// The length of a BER value and how many bytes say so; none: they are not there, or are not understood.
+/// A decoded BER length and the size of its encoding, or the reason why decoding failed.
 enum Ber {
     Length(usize, usize),
     Short,
@@ -72,7 +74,7 @@ fn ber(bytes: &[u8]) -> Ber {
     }
 }
 
-/// LDAP's answer to a bind (RFC 4511 4.2.2).
+/// Evaluates an LDAP bind response (RFC 4511 4.2.2).
 pub(super) fn ldap(view: &View<'_>, _: bool) -> Look {
     let strange = || done(Status::L7Response, 0, b"Not LDAPv3 protocol");
     let rest = view.input.get(1..).unwrap_or_default();
@@ -84,7 +86,7 @@ pub(super) fn ldap(view: &View<'_>, _: bool) -> Look {
     let Some(message) = rest.get(head..).filter(|message| message.len() >= length) else {
         return short(view);
     };
-    // The first message's answer: messageID 1, bindResponse; then its length, and the result's code.
+    // Expect messageID 1 and the bindResponse tag, then the length and the result code.
     let Some(response) = message.strip_prefix(b"\x02\x01\x01\x61") else { return strange() };
     let Ber::Length(_, head) = ber(response) else { return strange() };
     match response.get(head..).and_then(|response| response.strip_prefix(b"\x0a\x01")) {
@@ -98,7 +100,7 @@ pub(super) fn ldap(view: &View<'_>, _: bool) -> Look {
     }
 }
 
-/// Reads values of a SPOP frame.
+/// Cursor over the bytes of a SPOP frame.
 struct Frame<'a>(&'a [u8]);
 
 impl<'a> Frame<'a> {
@@ -114,7 +116,7 @@ impl<'a> Frame<'a> {
         Some(taken)
     }
 
-    /// A number of one byte below 240, else of groups of bits.
+    /// Reads a SPOP variable-length integer; values below 240 take one byte.
     fn number(&mut self) -> Option<u64> {
         let first = self.byte()?;
         let mut number = u64::from(first);
@@ -140,7 +142,7 @@ impl<'a> Frame<'a> {
         self.take(length)
     }
 
-    /// Passes over a value of a kind: null, true, false, numbers, addresses, text.
+    /// Skips a typed value: null, boolean, integer, address, string or binary.
     fn skip(&mut self, kind: u8) -> Option<()> {
         match kind & 0x0f {
             0 | 1 => {}
@@ -154,12 +156,12 @@ impl<'a> Frame<'a> {
     }
 }
 
-/// Largest SPOP frame that is spoken about: the size of a buffer without its length.
+/// Largest acceptable `max-frame-size`: the buffer size minus the length prefix.
 const MAX_FRAME: u64 = 16380;
-/// Smallest one.
+/// Smallest acceptable `max-frame-size`.
 const MIN_FRAME: u64 = 256;
 
-/// SPOP's answer to a hello.
+/// Evaluates a SPOP AGENT-HELLO frame.
 pub(super) fn spop(view: &View<'_>, _: bool) -> Look {
     let Some((length, frame)) = view.input.split_first_chunk::<4>() else { return short(view) };
     let length = u32::from_be_bytes(*length) as usize;
@@ -217,14 +219,14 @@ fn hello(bytes: &[u8]) -> Result<(), &'static str> {
     }
 }
 
-/// An agent's line is read where its server is at hand; here only its end is awaited.
+/// Waits for a complete agent reply line. The driver, which has access to the server, parses it.
 pub(super) fn agent(view: &View<'_>, _: bool) -> Look {
     match view.input.iter().position(|byte| matches!(byte, b'\r' | b'\n' | 0)) {
         Some(end) if view.input.get(end) != Some(&0) => {
             done(Status::Checked, 0, view.input.get(..end).unwrap_or_default())
         }
         _ if !view.last => Look::Wait,
-        // HAProxy waits for the rest of the line for as long as it may.
+        // HAProxy waits for the rest of the line until the timeout.
         _ => done(Status::L7Timeout, 0, b""),
     }
 }
@@ -282,7 +284,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever an answer holds, it is read to an end: no panic, and a result once no more comes.
+        /// No input causes a panic, and complete input always yields a result.
         #[test]
         fn any_answer_ends(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
             for read in [mysql_handshake as Read, mysql_answer, ldap, spop, agent] {

@@ -1,4 +1,4 @@
-//! The request of an HTTP check, as HAProxy writes it.
+//! Serialises an HTTP check request in HAProxy's format.
 
 use super::Template;
 use crate::exchange::Exchange;
@@ -21,12 +21,12 @@ pub(super) struct Request {
 }
 
 impl Request {
-    /// The method, which decides whether the answer has a body.
+    /// Returns the method, which determines whether the response has a body.
     pub(super) fn method(&self) -> Method {
         Method::of(&self.method)
     }
 
-    /// The bytes to send.
+    /// Serialises the request.
     pub(super) fn write(&self, server: &Server, exchange: Option<&Exchange>) -> Vec<u8> {
         let mut out = Vec::with_capacity(256);
         let uri = self.uri.text(exchange);
@@ -61,7 +61,7 @@ impl Request {
         }
         let keeps = |value: &Vec<u8>| value.eq_ignore_ascii_case(b"keep-alive");
         match (&connection, modern) {
-            // What a version does anyway is not said.
+            // Omit the `Connection` header when it matches the HTTP version's default.
             (None, false) => {}
             (None, true) => line(b"connection", b"close", &mut out),
             (Some(value), true) if keeps(value) => {}
@@ -81,12 +81,12 @@ fn line(name: &[u8], value: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// HTTP/1.1 and later.
+/// Returns whether `version` is HTTP/1.1 or later.
 fn is_modern(version: &[u8]) -> bool {
     version.strip_prefix(b"HTTP/").is_some_and(|number| number > b"1.0".as_slice())
 }
 
-/// What the server is told about itself (`http-check send-state`).
+/// Builds the `X-Haproxy-Server-State` header value (`http-check send-state`).
 fn state(server: &Server) -> String {
     let (address, port) = match server.address() {
         ServerAddress::Inet(address) => (address.ip().to_string(), address.port().to_string()),
@@ -109,7 +109,7 @@ fn state(server: &Server) -> String {
 }
 
 impl Template {
-    /// The bytes now.
+    /// Evaluates the template to bytes.
     pub(super) fn text(&self, exchange: Option<&Exchange>) -> Vec<u8> {
         match self {
             Self::Bytes(bytes) => bytes.clone(),
@@ -120,13 +120,13 @@ impl Template {
         }
     }
 
-    /// The text depends on the check.
+    /// Returns whether the template must be evaluated for each check.
     pub(super) fn evaluates(&self) -> bool {
         matches!(self, Self::Format(format) if format.constant().is_none())
     }
 }
 
-/// Writes hexadecimal digits.
+/// Encodes bytes as upper-case hexadecimal.
 pub(super) fn hex(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len() * 2);
     for byte in bytes {

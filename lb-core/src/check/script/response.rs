@@ -1,41 +1,41 @@
-//! The answer of an HTTP check, read as far as it has come.
+//! Parses a possibly incomplete HTTP check response.
 
 use crate::http::h1::{Body, Connection, Parsed, Progress, parse_response};
 use crate::http::{Method, Response};
 
-/// An answer, as expectations look at it.
+/// Borrowed view of a response, for evaluating `expect` steps.
 pub(super) struct Answer<'a> {
     pub(super) head: &'a Response,
-    /// The body's data so far.
+    /// Body data received so far.
     pub(super) body: &'a [u8],
-    /// Nothing more will come.
+    /// Whether the body is complete.
     pub(super) done: bool,
 }
 
-/// An answer as it was read.
+/// A parsed response.
 #[derive(Debug, Default)]
 pub(super) struct Received {
     pub(super) response: Response,
-    /// The body's data so far.
+    /// Body data received so far.
     pub(super) body: Vec<u8>,
-    /// Nothing more will come.
+    /// Whether the body is complete.
     pub(super) done: bool,
 }
 
-/// What the bytes are.
+/// Result of parsing the received bytes.
 #[derive(Debug)]
 pub(super) enum Reading {
-    /// A head, and the body so far.
+    /// A complete head and the body received so far.
     Answer(Box<Received>),
     /// More bytes are needed.
     More,
-    /// No response.
+    /// Not a valid HTTP response.
     Invalid,
-    /// A head, and a body that is not as the head says.
+    /// A valid head, with a body that violates its framing.
     BadBody,
 }
 
-/// Reads the answer to a request of `method`. `last`: no more bytes will come.
+/// Parses the response to a `method` request. `last` means that the input is complete.
 pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize) -> Reading {
     let mut answer = Box::new(Received::default());
     let mut connection = Connection::default();
@@ -44,7 +44,7 @@ pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize)
         Parsed::Partial if !last => return Reading::More,
         Parsed::Partial | Parsed::Invalid(..) => return Reading::Invalid,
     };
-    // An interim response is an answer like any other: no check asks for one.
+    // An interim response is treated as final, because checks never request one.
     match collect(input.get(head..).unwrap_or_default(), &answer.response, &mut answer.body) {
         Some(whole) => answer.done = whole || last,
         None => return Reading::BadBody,
@@ -52,7 +52,8 @@ pub(super) fn read(input: &[u8], last: bool, method: Method, max_headers: usize)
     Reading::Answer(answer)
 }
 
-/// Collects the data of a body; true when it is whole, none when it is broken.
+/// Decodes body data into `out`. Returns whether the body is complete, or `None` if it is
+/// malformed.
 fn collect(mut rest: &[u8], response: &Response, out: &mut Vec<u8>) -> Option<bool> {
     let mut body = Body::new(response.framing);
     while !body.is_done() {

@@ -1,4 +1,4 @@
-//! Runs a script against a server: connects, sends, reads, until a result is there or time is over.
+//! Runs a check script against a server until it produces a result or times out.
 
 use super::expect::{Look, View, unhex};
 use super::response::{Answer, Reading, read};
@@ -18,50 +18,49 @@ use haproxy_cfg_parser::model::Timeouts;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-/// What is checked, and within which limits.
+/// Target and limits of one check.
 pub(crate) struct Subject<'a> {
-    /// The server.
     pub(crate) server: &'a Arc<Server>,
-    /// Where checks go instead of its address ...
+    /// Address to check instead of the server's address.
     pub(crate) address: Option<&'a ServerAddress>,
-    /// ... and port.
+    /// Port to check instead of the server's port.
     pub(crate) port: Option<u16>,
-    /// The PROXY header that the server's line asks for.
+    /// PROXY protocol header configured on the `server` line.
     pub(crate) introduces: Option<Style>,
-    /// The check is a health check, and not a question to an agent.
+    /// Whether this is a health check rather than an agent check.
     pub(crate) health: bool,
     /// The backend's timeouts.
     pub(crate) timeouts: &'a Timeouts,
-    /// Time between checks, which is the longest that one may take to connect.
+    /// The check interval, which also limits the connect time.
     pub(crate) inter: Duration,
-    /// Bytes of an answer that are kept.
+    /// Maximum number of response bytes to buffer.
     pub(crate) bufsize: usize,
     /// `tune.http.maxhdr`.
     pub(crate) max_headers: usize,
-    /// What expressions are evaluated with.
+    /// Context for evaluating expressions.
     pub(crate) exchange: Option<Box<Exchange>>,
 }
 
-/// A check on its way.
+/// State of a check in progress.
 struct Run<'a> {
     script: &'a Script,
     subject: Subject<'a>,
     deadline: Deadline,
     io: Option<Io>,
-    /// The connection, where it carries HTTP/2.
+    /// The connection, if it uses HTTP/2.
     talk: Option<Box<Talk>>,
-    /// What is left of the next step's bytes, some of which went with the connection.
+    /// Unsent part of the next step's data; the rest was sent while connecting.
     ahead: Option<Vec<u8>>,
     linger: bool,
     input: Buffer,
-    /// The server has ended its side.
+    /// Whether the server has closed its side of the connection.
     ended: bool,
-    /// Bytes are needed before the next expectation looks.
+    /// Whether to read before evaluating the next `expect` step.
     must_read: bool,
     method: Method,
 }
 
-/// Checks a server once. `heed` sees the result before the connection ends, and may give another.
+/// Runs one check. `heed` receives the result before the connection closes and may replace it.
 pub(crate) async fn run(
     script: &Script,
     subject: Subject<'_>,
@@ -94,7 +93,7 @@ pub(crate) async fn run(
 }
 
 impl Run<'_> {
-    /// All steps in turn. `Err`: the result of a step that ended the check.
+    /// Runs all steps in order. `Err` carries the result of a step that ended the check early.
     async fn steps(&mut self) -> Result<Report, Report> {
         let script = self.script;
         let (mut index, mut last) = (0, None);
@@ -110,7 +109,8 @@ impl Run<'_> {
                     continue;
                 }
                 Action::Connect(connect) => {
-                    // Where nothing is evaluated, what is to be sent does not depend on the connection.
+                    // Without expressions the payload is known in advance and can be sent while
+                    // connecting.
                     let next = script.steps.get(index + 1).filter(|_| self.subject.exchange.is_none());
                     self.ahead = next.and_then(|next| self.bytes(next)?.ok());
                     self.connect(step, connect, script.is_quiet_after(index)).await?;
@@ -140,7 +140,7 @@ impl Run<'_> {
         Ok(self.passed(last, code))
     }
 
-    /// The result after the last step.
+    /// Builds the success report after the last step.
     fn passed(&self, last: Option<&Step>, code: i32) -> Report {
         match last.map(|step| &step.action) {
             Some(Action::Expect(_)) if self.script.disable_on_404 && code == 404 && self.was_up() => {
@@ -164,18 +164,18 @@ impl Run<'_> {
         }
     }
 
-    /// What the server has said; expressions see it where there are any.
+    /// Returns the response buffer, which is in the exchange if the script has expressions.
     fn received(&self) -> &Buffer {
         let peeked = self.subject.exchange.as_ref().and_then(|exchange| exchange.peeked.as_ref());
         peeked.map_or(&self.input, |peeked| &peeked.response)
     }
 
-    /// The server counts as up, so that a 404 may take it out softly.
+    /// Returns whether the server is not down, which `disable-on-404` requires.
     fn was_up(&self) -> bool {
         self.subject.server.state() != Operational::Stopped
     }
 
-    /// Connects. `quiet`: bytes follow, or nothing does.
+    /// Opens the connection. `quiet` means that the next step sends data or the script ends.
     async fn connect(&mut self, step: &Step, connect: &Connect, quiet: bool) -> Result<(), Report> {
         self.hang_up();
         input(&mut self.input, &mut self.subject.exchange).clear();
@@ -216,26 +216,28 @@ impl Run<'_> {
             Err(NotOpened::Connection(error)) => return Err(self.script.not_connected(step, error)),
             Err(NotOpened::Session(failure)) => return Err(self.script.not_encrypted(step, &failure.why)),
         }
-        // As HAProxy's timer is only ever moved on, `timeout check` does not shorten what connecting allowed.
+        // HAProxy only ever extends its timer, so `timeout check` cannot shorten the connect
+        // deadline.
         let until = timeouts.check.and_then(|limit| Instant::now().checked_add(limit));
         self.deadline.set(until.max(Some(first)));
         Ok(())
     }
 
-    /// What the connection's line says of its protocol, or the server's where it has none.
+    /// Returns whether to use HTTP/2 according to the `connect` step, or else the `server` line.
     fn protocol(&self, connect: &Connect) -> Option<bool> {
         let inherits = self.script.http && (connect.implicit || connect.default) && self.subject.health;
         connect.protocol.or(self.subject.server.way.speech.checks.filter(|_| inherits))
     }
 
-    /// The maker of the connection's TLS session; none: the check goes on in clear text.
+    /// Returns the TLS connector for this connection, or `None` for a plaintext check.
     fn encryption(&self, connect: &Connect) -> Option<Arc<Connector>> {
         let tls = self.subject.server.way.tls.as_ref()?;
         let inherits = (connect.implicit || connect.default) && self.subject.health && tls.for_checks;
         (connect.ssl || inherits).then(|| Arc::clone(tls))
     }
 
-    /// The PROXY header that a connection begins with: what its line asks for, or the server's where it has none.
+    /// Returns the PROXY protocol header required by the `connect` step, or else by the `server`
+    /// line.
     fn introduces(&self, connect: &Connect) -> Option<Style> {
         let asked = connect.send_proxy.then(|| {
             Style::of(&self.subject.server.config).unwrap_or(Style { version: 1, ..Style::default() })
@@ -243,7 +245,8 @@ impl Run<'_> {
         asked.or(self.subject.introduces.filter(|_| connect.implicit || connect.default))
     }
 
-    /// Where to connect: what the step says, else the server's line for checks, else the server, as it is now.
+    /// Returns the check's target: the step's address, else the server's check address, else its
+    /// current address.
     fn address(&self, connect: &Connect) -> ServerAddress {
         let subject = &self.subject;
         let now = subject.server.address();
@@ -265,7 +268,7 @@ impl Run<'_> {
         ServerAddress::Inet(address)
     }
 
-    /// What a step sends, if it sends.
+    /// Returns the payload of a send step, or `None` for other steps.
     fn bytes(&self, step: &Step) -> Option<Result<Vec<u8>, Report>> {
         match &step.action {
             Action::Send(send) => Some(self.text(step, send)),
@@ -312,8 +315,8 @@ impl Run<'_> {
         }
     }
 
-    /// Reads until an expectation can be decided. The code of the answer once it holds; none: more has come, and the
-    /// search is to start over.
+    /// Reads data and evaluates an `expect` step. Returns the response code if it passes, or `None`
+    /// if more data was read and matching must restart.
     async fn expect(&mut self, step: &Step, expect: &Expect) -> Result<Option<i32>, Report> {
         if std::mem::take(&mut self.must_read)
             && !self.read(step, expect).await?
@@ -330,7 +333,7 @@ impl Run<'_> {
             Look::Pass => Ok(Some(code)),
             Look::Done(report) => Err(report),
             Look::Wait => {
-                // The end may be all that was missing.
+                // End of input may also settle the match.
                 self.read(step, expect).await?;
                 Ok(None)
             }
@@ -344,7 +347,7 @@ impl Run<'_> {
             Reading::Invalid => (Look::Done(Report::new(Status::SocketError, "")), 0),
             Reading::BadBody => (self.script.bad_body(step, expect, &view), 0),
             Reading::Answer(mut answer) => {
-                // Expressions see the answer's head.
+                // Make the response head available to expressions.
                 if let Some(exchange) = &mut self.subject.exchange {
                     std::mem::swap(&mut *exchange.response, &mut answer.response);
                 }
@@ -357,7 +360,7 @@ impl Run<'_> {
         }
     }
 
-    /// Reads once; false: the server has ended its side and had said nothing.
+    /// Reads once. Returns `false` if the server closed the connection without sending anything.
     async fn read(&mut self, step: &Step, expect: &Expect) -> Result<bool, Report> {
         let input = input(&mut self.input, &mut self.subject.exchange);
         if input.capacity() < self.subject.bufsize {
@@ -375,7 +378,7 @@ impl Run<'_> {
             Ok(0) => self.ended = true,
             Ok(_) => {}
             Err(Fail::Timeout) => return Err(self.script.timed_out(step, Some(expect))),
-            // A reset behind an answer is an end like others.
+            // A reset after some response data counts as a normal close.
             Err(Fail::Io(error)) if input.is_empty() => return Err(self.script.broken(step, &error)),
             Err(Fail::Io(_)) => self.ended = true,
         }
@@ -397,7 +400,7 @@ impl Run<'_> {
     }
 }
 
-/// Where a check's answer is kept: in the exchange, where expressions are to see it.
+/// Returns the response buffer: the exchange's if expressions need access to it, otherwise `own`.
 fn input<'a>(own: &'a mut Buffer, exchange: &'a mut Option<Box<Exchange>>) -> &'a mut Buffer {
     let peeked = exchange.as_mut().and_then(|exchange| exchange.peeked.as_mut());
     peeked.map_or(own, |peeked| &mut peeked.response)

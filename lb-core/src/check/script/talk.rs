@@ -1,4 +1,4 @@
-//! HTTP checks over HTTP/2: the request goes out, and the answer comes back, as the text that HTTP/1 has for them.
+//! HTTP checks over HTTP/2. Requests and responses are translated from and to HTTP/1 text.
 
 use crate::connect::Wire;
 use crate::http::h1::{Connection, ConnectionHeader, Parsed, parse_request, write_response};
@@ -9,11 +9,11 @@ use std::future::poll_fn;
 use std::io::{self, IoSlice};
 use std::task::{Context, Poll};
 
-/// A connection that carries a check.
+/// An HTTP/2 connection used for a check.
 pub(super) struct Talk {
     wire: Wire,
     stream: Option<Stream>,
-    /// The head of the answer, or what of it has not been read yet.
+    /// Unread part of the response head, serialised as HTTP/1.
     head: Vec<u8>,
     is_answered: bool,
 }
@@ -24,17 +24,17 @@ impl Talk {
         Self { wire, stream: None, head: Vec::new(), is_answered: false }
     }
 
-    /// Has the connection end by a reset.
+    /// Makes the connection close with a reset.
     pub(super) fn abandon(&self) {
         if let Some(io) = self.wire.connection.io() {
             io.reset_on_close();
         }
     }
 
-    /// Sends a request.
+    /// Sends a request given as HTTP/1 text.
     ///
     /// # Errors
-    /// The deadline came first, or the text is no request that HTTP/2 could carry.
+    /// Fails on timeout, or if the text cannot be converted to an HTTP/2 request.
     pub(super) async fn send(&mut self, text: &[u8], deadline: &mut Deadline) -> Result<(), Fail> {
         let mut request = Request::default();
         let invalid = || Fail::Io(io::ErrorKind::InvalidInput.into());
@@ -61,7 +61,7 @@ impl Talk {
                 if !body.is_empty() {
                     match stream.poll_write(cx, &[IoSlice::new(body)]) {
                         Poll::Ready(Ok(length)) => body = &body[length..],
-                        // The answer says why.
+                        // Reading the response will report the error.
                         Poll::Ready(Err(_)) => return Poll::Ready(Ok(())),
                         Poll::Pending => {}
                     }
@@ -82,16 +82,16 @@ impl Talk {
         Ok(())
     }
 
-    /// Reads of the answer into `input`; zero: that was all.
+    /// Reads response data into `input`. Returns 0 at the end of the response.
     ///
     /// # Errors
-    /// The deadline came first, or there is no answer.
+    /// Fails on timeout, or if the stream ends without a response.
     pub(super) async fn read(&mut self, input: &mut Buffer, deadline: &mut Deadline) -> Result<usize, Fail> {
         let Self { wire, stream, head, is_answered } = self;
         let Some(stream) = stream else { return Ok(0) };
         poll_fn(|cx| {
             loop {
-                // Room for more data, and settings that were heard.
+                // Flush pending WINDOW_UPDATE frames and SETTINGS acknowledgements.
                 let _ = wire.poll_flush(cx);
                 if !*is_answered {
                     let mut response = Response::default();
@@ -130,7 +130,7 @@ fn as_http11(request: &[u8]) -> Vec<u8> {
     [&line[..version], b" HTTP/1.1", rest].concat()
 }
 
-/// A connection carries HTTP/2: a line says so, or the server has chosen it for TLS.
+/// Returns whether the connection uses HTTP/2, either by configuration or through ALPN.
 pub(super) fn is_shared(io: &Io, protocol: Option<bool>) -> bool {
     protocol.unwrap_or_else(|| match io {
         Io::Tls(tls) => tls.ssl().selected_alpn_protocol() == Some(b"h2"),
@@ -138,7 +138,7 @@ pub(super) fn is_shared(io: &Io, protocol: Option<bool>) -> bool {
     })
 }
 
-/// Hears more; false: there is nothing yet.
+/// Reads from the connection. Returns `false` if no data is available yet.
 fn hear(wire: &mut Wire, cx: &mut Context<'_>) -> bool {
     match wire.poll_hear(cx) {
         Poll::Ready(true) => true,
