@@ -1,4 +1,4 @@
-//! Where a server is reached, which may change while the process runs.
+//! A server's address, which may change at run time.
 
 use super::Server;
 pub use crate::net::ServerAddress;
@@ -7,7 +7,7 @@ use haproxy_cfg_parser::model;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// An address that readers load without a lock or a reference count, and how often it has changed.
+/// An address that can be read without a lock or reference count, and its change counter.
 #[derive(Debug)]
 pub(super) struct Whereabouts {
     now: ArcSwap<ServerAddress>,
@@ -21,27 +21,28 @@ impl Whereabouts {
 }
 
 impl Server {
-    /// Where it is reached now.
+    /// Returns the server's current address.
     #[inline]
     pub fn address(&self) -> ServerAddress {
         (**self.whereabouts.now.load()).clone()
     }
 
-    /// The server is reached by a UNIX socket, which refuses as long as the socket's file is missing.
+    /// Returns whether the server uses a Unix socket, where connecting fails while the socket file
+    /// is missing.
     pub(crate) fn is_on_socket(&self) -> bool {
         matches!(**self.whereabouts.now.load(), ServerAddress::Unix(_) | ServerAddress::Abstract(_))
     }
 
-    /// How often its address has changed. Read before [`Self::address`], it says later whether a connection is one to
-    /// the address of now.
+    /// Returns the number of address changes. Read it before [`Self::address`] to detect later
+    /// whether a connection's address is stale.
     #[inline]
     pub fn moves(&self) -> u32 {
         self.whereabouts.moves.load(Ordering::Acquire)
     }
 
-    /// Sends new connections to another address; true when it is another. Idle connections to the old one are closed
-    /// (each thread does so with its own), those in use are not kept after their exchange, and what hangs on the
-    /// address begins anew. The state of health stays, as in HAProxy: the next check finds out.
+    /// Sets the address for new connections and returns whether it changed. Each thread closes its
+    /// idle connections to the old address, active ones are not reused, and state derived from the
+    /// address is rebuilt. As in HAProxy, the health state is kept until the next check.
     pub fn set_address(self: &Arc<Self>, address: ServerAddress) -> bool {
         let before = self.whereabouts.now.swap(Arc::new(address.clone()));
         if *before == address {
@@ -52,7 +53,7 @@ impl Server {
         true
     }
 
-    /// Has traffic go encrypted or in clear text from now on. Idle connections are closed as if the server had moved.
+    /// Enables or disables TLS for traffic. Idle connections are closed as on an address change.
     pub(crate) fn set_encrypted(&self, encrypted: bool) {
         if let Some(connector) = self.way.tls.as_ref().filter(|one| one.is_for_traffic() != encrypted) {
             connector.set_for_traffic(encrypted);
@@ -60,17 +61,18 @@ impl Server {
         }
     }
 
-    /// The host name that its address is of; none for literal addresses, and while its service has no record for it.
+    /// Returns the host name that the address is resolved from. `None` for a literal address, or
+    /// while no SRV record is assigned.
     pub fn hostname(&self) -> Option<Arc<String>> {
         self.hostname.load_full()
     }
 
-    /// Says which host name its address is of.
+    /// Sets the host name that the address is resolved from.
     pub(crate) fn set_hostname(&self, name: Option<String>) {
         self.hostname.store(name.map(Arc::new));
     }
 
-    /// The service whose records (SRV) tell where it is.
+    /// Returns the SRV name that provides the server's address, if any.
     pub fn service(&self) -> Option<&str> {
         match &self.config.address {
             model::Address::Inet { host: model::Host::Name(name), .. }
@@ -82,7 +84,7 @@ impl Server {
         }
     }
 
-    /// What follows from another address: algorithms that place servers by it arrange anew (`hash-key`).
+    /// Invalidates the balancing table, which depends on addresses under `hash-key`.
     fn address_changed(self: &Arc<Self>) {
         self.farm.changed();
     }

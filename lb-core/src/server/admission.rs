@@ -1,4 +1,5 @@
-//! From a request to a slot on a server: persistence first, else the algorithm, else a queue.
+//! Obtains a slot on a server for a request: by persistence, else by the balancing algorithm, else
+//! by queueing.
 
 use super::{Priority, Server, Slot, Turn, Waiting};
 use crate::balance::{Balance, Choice};
@@ -8,44 +9,47 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::time::Instant;
 
-/// What a request gets at once.
+/// Immediate result of admitting a request.
 #[derive(Debug)]
 pub enum Admission {
-    /// A slot.
+    /// The request has a slot on a server.
     Slot(Slot),
-    /// A place in a queue. After [`Turn::Again`] it is to be admitted anew, without its persistent server.
+    /// The request is queued. After [`Turn::Again`] it must be admitted again, without its
+    /// persistent server.
     Wait(Waiting),
-    /// Nothing: it is to be answered with 503.
+    /// The request must be answered with 503.
     Refused(Refusal),
 }
 
-/// Why a request got no slot.
+/// Reason why a request got no slot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// No server may take requests (logged with `SC`).
+    /// No server is available (termination state `SC`).
     #[error("no server is available")]
     NoServer,
-    /// The server's queue is at its `maxqueue` (logged with `SQ`).
+    /// The server's queue has reached `maxqueue` (termination state `SQ`).
     #[error("the server's queue is full")]
     QueueFull,
-    /// `timeout queue` passed (logged with `sQ`).
+    /// `timeout queue` expired (termination state `sQ`).
     #[error("timed out in the queue")]
     QueueTimeout,
 }
 
-/// A slot, and how long the queues were that it went through (`%sq`, `%bq`).
+/// A slot, with the request's queue positions for the log (`%sq`, `%bq`).
 #[derive(Debug)]
 pub struct Acquired {
-    /// The slot.
+    /// The slot on the selected server.
     pub slot: Slot,
-    /// Turns given in servers' queues while it waited, its own included.
+    /// Number of requests dequeued from server queues while this one waited, including itself.
     pub server_queue: u32,
-    /// Turns given in the backend's queue meanwhile.
+    /// Number of requests dequeued from the backend's queue while this one waited, including
+    /// itself.
     pub backend_queue: u32,
 }
 
-/// Admits a request to a backend. `direct` is the server that persistence or `use-server` demands, `avoid` the one
-/// that has just failed. Counts `lbtot` where the algorithm chose.
+/// Admits a request to a backend. `direct` is the server required by persistence or `use-server`;
+/// `avoid` is the one that has just failed. Increments `lbtot` if the algorithm selected the
+/// server.
 pub fn admit(
     backend: &Backend,
     exchange: &Exchange,
@@ -65,7 +69,8 @@ pub fn admit(
     admission
 }
 
-/// Admits a request and waits for its turn, until `deadline` if there is one. Dropping the future leaves the queue.
+/// Admits a request and waits for a slot, until `deadline` if given. Dropping the future leaves the
+/// queue.
 pub async fn acquire(
     backend: &Backend,
     exchange: &Exchange,
@@ -100,7 +105,8 @@ pub async fn acquire(
     }
 }
 
-/// [`admit`] on its parts; `hash` computes the key for algorithms that hash.
+/// Implements [`admit`] without a backend or exchange. `hash` computes the key for hash-based
+/// algorithms.
 pub(crate) fn enter(
     balance: &Balance,
     servers: &[Arc<Server>],
@@ -111,7 +117,7 @@ pub(crate) fn enter(
     priority: Priority,
 ) -> Admission {
     let mut direct = direct;
-    // A server that had room when it was chosen may be full by the time its slot is taken: choose again, a few times.
+    // The selected server may fill up before its slot is taken, so retry a bounded number of times.
     for _ in 0..servers.len() + 2 {
         let server = match direct {
             Some(server) => server.clone(),

@@ -1,31 +1,31 @@
-//! What a session remembers between its attempts to reach a server (manual 4.2 "retries", "option redispatch").
+//! Retry state of a request's connection attempts (manual 4.2 "retries", "option redispatch").
 
 use super::Server;
 use crate::proxy::Backend;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// The attempts that are left, and where the next one goes.
+/// The remaining retries and the target of the next attempt.
 #[derive(Debug, Default)]
 pub struct Attempts {
-    /// How many may follow.
+    /// Number of retries left.
     pub left: u32,
-    /// The server that failed last.
+    /// The server of the last failed attempt.
     pub failed: Option<Arc<Server>>,
-    /// That server is to be avoided: `option redispatch`.
+    /// Whether the next attempt avoids the failed server (`option redispatch`).
     pub redispatch: bool,
-    /// A cookie or a rule has chosen the server, and not yet the algorithm.
+    /// Whether the server was chosen by a cookie or rule and no redispatch has happened yet.
     tied: bool,
 }
 
 impl Attempts {
-    /// So many may follow the first, which goes to the `wanted` server, if there is one.
+    /// Allows `left` retries after a first attempt, which goes to `wanted` if given.
     pub fn new(left: u32, wanted: Option<&Arc<Server>>) -> Self {
         Self { left, tied: wanted.is_some(), ..Self::default() }
     }
 
-    /// The server that the next attempt must go to: first the wanted one, then the one that failed until it is to be
-    /// avoided.
+    /// Returns the server that the next attempt must use: initially `wanted`, then the failed
+    /// server until a redispatch.
     pub fn direct(&self, wanted: Option<&Arc<Server>>) -> Option<Arc<Server>> {
         match (&self.failed, self.redispatch) {
             (None, _) => wanted.cloned(),
@@ -34,13 +34,13 @@ impl Attempts {
         }
     }
 
-    /// The server that the next attempt must not go to.
+    /// Returns the server that the next attempt should avoid.
     pub fn avoid(&self) -> Option<Arc<Server>> {
         self.failed.clone().filter(|_| self.redispatch)
     }
 
-    /// Counts an attempt that goes to `server` at a time of [`crate::clock`]. After a failure it is a retry there, or a
-    /// redispatch away from the one that failed: true.
+    /// Counts an attempt on `server` at time `now` ([`crate::clock`]). Returns `true` for a
+    /// redispatch away from a failed server, `false` for a first attempt or plain retry.
     pub fn count(&self, backend: &Backend, server: &Arc<Server>, now: u64) -> bool {
         let counters = server.counters.mine();
         counters.sess_tot.inc();
@@ -61,7 +61,7 @@ impl Attempts {
         moved
     }
 
-    /// Notes the `retries`-th failure, and decides where the attempt after it may go.
+    /// Records failure number `retries` and decides whether the next attempt is redispatched.
     pub fn fail(&mut self, server: Arc<Server>, retries: u32, backend: &Backend) {
         self.failed = Some(server);
         self.left = self.left.saturating_sub(1);
@@ -69,8 +69,9 @@ impl Attempts {
         self.decide(retries, backend.options.redispatch, spreads);
     }
 
-    /// Elsewhere, where nothing ties the request to its server and the algorithm `spreads` such requests over several; else by
-    /// the option's interval: 0 never, N at every Nth retry, -N at the Nth before the last.
+    /// Redispatches if the request is not pinned and the algorithm `spreads` over several servers.
+    /// Otherwise the interval of `option redispatch` decides: 0 never, N on every Nth retry, -N on
+    /// the Nth retry from the end.
     fn decide(&mut self, retries: u32, interval: Option<i32>, spreads: impl FnOnce() -> bool) {
         let Some(interval) = interval else { return };
         let due = match interval {
@@ -87,7 +88,7 @@ impl Attempts {
 mod tests {
     use super::*;
 
-    /// At which of three retries another server is tried.
+    /// Returns, for each of three retries, whether it is redispatched.
     fn elsewhere(tied: bool, interval: Option<i32>, spreads: bool) -> Vec<bool> {
         let mut attempts = Attempts { left: 3, tied, ..Attempts::default() };
         let mut decide = |retries| {
@@ -113,7 +114,7 @@ mod tests {
         assert_eq!(elsewhere(false, None, true), [false, false, false]);
         assert_eq!(elsewhere(false, Some(0), true), [true, true, true]);
         assert_eq!(elsewhere(true, Some(-1), true), [false, false, true]);
-        // Nothing ties it any more once it has left its server.
+        // After one redispatch the request is no longer pinned.
         assert_eq!(elsewhere(true, Some(-2), true), [false, true, true]);
     }
 }

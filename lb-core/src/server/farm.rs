@@ -1,4 +1,4 @@
-//! What the servers of one backend share: the backend's load, a counter of changes, the queues.
+//! State shared by the servers of one backend: its load, a change counter and the request queues.
 
 use super::Server;
 use super::queue::{Place, Priority, Queues, Rank, Slot, Turn, Waiter, Waiting};
@@ -9,24 +9,25 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::oneshot;
 
-/// The servers of one backend, as far as they have to do with each other. It outlives plans, as they do.
+/// State shared by the servers of one backend. Like the servers, it survives reloads.
 #[derive(Debug)]
 pub struct Farm {
-    /// Counts changes of weight or state; an algorithm that has seen another number arranges anew.
+    /// Incremented on each weight or state change, so that the balancer rebuilds its table.
     changes: AtomicU64,
-    /// `fullconn`; 0: limits stay at `maxconn`.
+    /// `fullconn`; 0 keeps the limits at `maxconn`.
     fullconn: AtomicU32,
-    /// Requests that wait for a server that goes down choose another (`option redispatch` without `persist`).
+    /// Whether requests queued on a server that goes down are redispatched (`option redispatch`
+    /// without `persist`).
     redispatch: AtomicBool,
-    /// The backend's numbers: its load, and how many wait in its queue.
+    /// The backend's statistics, including its load and queue length.
     stats: Arc<ProxyStats>,
     queues: Mutex<Queues>,
-    /// The announcer that tells about the servers.
+    /// Reporter of server state changes.
     announcer: ArcSwapOption<Announcer>,
 }
 
 impl Farm {
-    /// A farm without servers or waiting requests.
+    /// Creates an empty server pool.
     pub fn new(stats: Arc<ProxyStats>, fullconn: u32, redispatch: bool) -> Arc<Self> {
         Arc::new(Self {
             changes: AtomicU64::new(1),
@@ -38,7 +39,8 @@ impl Farm {
         })
     }
 
-    /// Takes over what a new plan says. Queues of servers that are gone end with the last one that waits there.
+    /// Applies the settings of a new plan and drops empty server queues. A removed server's queue
+    /// is kept while requests wait in it.
     pub fn configure(&self, fullconn: u32, redispatch: bool, announcer: &Arc<Announcer>) {
         self.fullconn.store(fullconn, Ordering::Relaxed);
         self.redispatch.store(redispatch, Ordering::Relaxed);
@@ -47,38 +49,39 @@ impl Farm {
         self.changed();
     }
 
-    /// The announcer that tells about the servers; none: nothing is told.
+    /// Returns the reporter of state changes, or `None` if nothing is reported.
     pub fn announcer(&self) -> Option<Arc<Announcer>> {
         self.announcer.load_full()
     }
 
-    /// How many changes of weight or state there were.
+    /// Returns the number of weight and state changes so far.
     #[inline]
     pub fn changes(&self) -> u64 {
         self.changes.load(Ordering::Acquire)
     }
 
-    /// Notes a change of a server's weight or state.
+    /// Records a change of a server's weight or state, which invalidates the balancing table.
     pub fn changed(&self) {
         self.changes.fetch_add(1, Ordering::Release);
     }
 
-    /// Requests that wait for any server.
+    /// Returns the number of requests in the backend's queue.
     pub fn waiting(&self) -> u32 {
         self.stats.queued.load(Ordering::Relaxed)
     }
 
-    /// Sessions of the backend that are on a server now.
+    /// Returns the number of the backend's sessions that are not in its queue.
     pub(crate) fn sessions(&self) -> u32 {
         self.stats.current.load(Ordering::Relaxed).saturating_sub(self.waiting())
     }
 
-    /// Every request of the backend waits, so that no end of one will ever wake another.
+    /// Returns whether all of the backend's requests are queued, so that no completion will ever
+    /// dequeue one.
     pub(crate) fn all_wait(&self) -> bool {
         self.waiting() >= self.stats.current.load(Ordering::Relaxed)
     }
 
-    /// The limit between `minconn` and `maxconn` that the backend's load gives.
+    /// Scales the connection limit between `minconn` and `maxconn` by the backend's load.
     pub(crate) fn scaled(&self, minconn: u32, maxconn: u32) -> u32 {
         let (load, full) =
             (self.stats.current.load(Ordering::Relaxed), self.fullconn.load(Ordering::Relaxed));
@@ -93,19 +96,19 @@ impl Farm {
         self.queues.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Queues for one server.
+    /// Queues a request for one specific server.
     pub(crate) fn wait_for(self: &Arc<Self>, server: &Arc<Server>, priority: Priority) -> Waiting {
         let waiting = self.enqueue(Place::Server(server.clone()), priority);
         self.dispatch(server);
         waiting
     }
 
-    /// Queues for whichever of `servers` has room first.
+    /// Queues a request for the first of `servers` that has capacity.
     pub(crate) fn wait_for_any(self: &Arc<Self>, servers: &[Arc<Server>], priority: Priority) -> Waiting {
         let waiting = self.enqueue(Place::Backend, priority);
         let mut usable = servers.iter().filter(|server| server.usable()).peekable();
         if usable.peek().is_none() {
-            // The last one has just gone.
+            // The last usable server has just gone down.
             self.send_away();
         }
         for server in usable {
@@ -118,7 +121,8 @@ impl Farm {
         let (tell, told) = oneshot::channel();
         let mut queues = self.lock();
         let rank = queues.push(&place, priority, tell);
-        // Sequentially consistent: either the one who gives a slot back sees us waiting, or we see his slot.
+        // Sequentially consistent, so that either a thread releasing a slot sees this request
+        // queued, or this thread sees the free slot.
         let (now, max) = match &place {
             Place::Server(server) => (&server.queued, &server.queued_max),
             Place::Backend => (&self.stats.queued, &self.stats.queued_max),
@@ -128,14 +132,14 @@ impl Farm {
         Waiting::new(self.clone(), place, rank, told)
     }
 
-    /// Takes a request out of its queue; none when its turn has come already.
+    /// Removes a request from its queue. Returns `None` if it has already been dequeued.
     pub(crate) fn leave(&self, place: &Place, rank: Rank) -> Option<Waiter> {
         let waiter = self.lock().line(place)?.waiters.remove(&rank)?;
         self.count_leave(place);
         Some(waiter)
     }
 
-    /// How many have had their turn since a request came to its queue, and itself.
+    /// Returns the number of requests dequeued since this one was queued, plus one for itself.
     pub(crate) fn position(&self, place: &Place, rank: Rank) -> u32 {
         self.lock().line(place).map_or(0, |line| line.position(rank))
     }
@@ -148,14 +152,14 @@ impl Farm {
         .fetch_sub(1, Ordering::Relaxed);
     }
 
-    /// Gives the free slots of `server` to those who wait, by rank over its own queue and the backend's.
-    /// Gives how many had their turn.
+    /// Assigns the free slots of `server` to requests from its own queue and the backend's, in
+    /// priority order. Returns the number of requests dequeued.
     pub fn dispatch(&self, server: &Arc<Server>) -> u32 {
         if server.queued.load(Ordering::SeqCst) == 0 && self.stats.queued.load(Ordering::SeqCst) == 0 {
             return 0;
         }
         let mut count = 0;
-        // Backup servers take from the backend's queue only while they are in use.
+        // Backup servers serve the backend's queue only while they are in use.
         let takes_any = server.usable() && (!server.config.backup || server.rotating.load(Ordering::Relaxed));
         let mut queues = self.lock();
         while let Some(place) = queues.first(server, takes_any) {
@@ -167,15 +171,16 @@ impl Farm {
             self.count_leave(&place);
             count += 1;
             if let Err(Turn::Slot(slot, _)) = waiter.tell.send(Turn::Slot(slot, position)) {
-                // That one has just gone: the slot is for the next, and must not come back here by its drop.
+                // The request has just gone. Release the slot without its `Drop`, which would
+                // re-enter this function.
                 slot.give_back_quietly();
             }
         }
         count
     }
 
-    /// Sends those who wait for a server that went down to choose again, where the backend redispatches.
-    /// Gives how many.
+    /// Makes the requests queued on a failed server select another, if redispatch is enabled.
+    /// Returns their number.
     pub(crate) fn redistribute(&self, server: &Arc<Server>) -> u32 {
         if server.queued.load(Ordering::SeqCst) == 0 || !self.redispatch.load(Ordering::Relaxed) {
             return 0;
@@ -183,18 +188,18 @@ impl Farm {
         self.empty(&Place::Server(server.clone()))
     }
 
-    /// Tells those who wait for any server that there is none. Gives how many.
+    /// Flushes the backend's queue when no server is left. Returns the number of requests.
     pub(crate) fn send_away(&self) -> u32 {
         if self.stats.queued.load(Ordering::SeqCst) == 0 { 0 } else { self.empty(&Place::Backend) }
     }
 
-    /// Has all of a queue choose again.
+    /// Empties a queue, making each of its requests select a server again.
     fn empty(&self, place: &Place) -> u32 {
         let mut count = 0;
         let mut queues = self.lock();
         while let Some((waiter, position)) = queues.pop(place) {
             self.count_leave(place);
-            // One that has just gone needs no answer.
+            // The request may have just gone.
             let _ = waiter.tell.send(Turn::Again(position));
             count += 1;
         }

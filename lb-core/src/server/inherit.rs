@@ -1,16 +1,17 @@
-//! What a server takes over from another: from the one of its name that a reload replaces, from the one that it follows.
+//! State that a server inherits from its predecessor on reload, or from the server it tracks.
 
 use super::{Operational, Server, admin};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// States that operators, or the file, set.
+/// Administrative state bits set by operators or the configuration.
 const COMMANDED: u8 = admin::FORCED_MAINT | admin::CONFIG_MAINT | admin::FORCED_DRAIN;
 const INHERITED: u8 = admin::INHERITED_MAINT | admin::INHERITED_DRAIN;
 
 impl Server {
-    /// Takes over from the server of its name that it replaces, whose line said something else: what commands set where
-    /// the line says the same about it, and, where it is checked as before at the same place (`healthy`), its health.
-    /// Called before it carries traffic.
+    /// Inherits state from the server of the same name that a reload replaces. Runtime API changes
+    /// are kept where the corresponding setting is unchanged. Health is kept if `healthy` is set,
+    /// meaning that the check and its target are unchanged. Must be called before the server
+    /// carries traffic.
     pub(crate) fn inherit(&self, known: &Self, healthy: bool) {
         if self.config.disabled == known.config.disabled {
             let bits = self.admin.load(Relaxed) & !COMMANDED | known.admin.load(Relaxed) & COMMANDED;
@@ -32,7 +33,7 @@ impl Server {
         ] {
             own.store(before.load(Relaxed), Relaxed);
         }
-        // In maintenance there is no health to go on with.
+        // Health is not inherited when the server enters or leaves maintenance.
         let healthy = healthy && known.in_maintenance() == self.in_maintenance();
         let probes = [(&self.check, &known.check), (&self.agent, &known.agent)];
         for (own, before) in probes {
@@ -48,7 +49,7 @@ impl Server {
         }
     }
 
-    /// Takes over the state of the server that it follows; true when it had another. Nothing is told.
+    /// Copies the state of the tracked server without logging. Returns whether it changed.
     pub(crate) fn mirror(&self, leader: &Self) -> bool {
         let theirs = leader.admin.load(Relaxed);
         let mut inherited = 0;
@@ -68,7 +69,8 @@ impl Server {
         before != (self.admin.load(Relaxed), self.state())
     }
 
-    /// As a server begins that a command adds: in maintenance, and not checked until commands say so.
+    /// Initialises a server added through the runtime API: in maintenance, with its checks
+    /// disabled.
     pub(crate) fn await_commands(&self) {
         self.admin.fetch_or(admin::FORCED_MAINT, Relaxed);
         for probe in [&self.check, &self.agent].into_iter().flatten() {
@@ -77,7 +79,7 @@ impl Server {
         self.halt();
     }
 
-    /// As it is in maintenance.
+    /// Stops the server and pauses its checks, as maintenance requires.
     pub(super) fn halt(&self) {
         self.operational.store(Operational::Stopped as u8, Relaxed);
         self.pause_checks();

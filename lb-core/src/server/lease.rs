@@ -1,4 +1,5 @@
-//! Numbers of servers in this process: small, for threads keep arrays by them, and given again once a server is gone.
+//! Allocates process-wide server indices. They are reused to keep them small, because threads index
+//! arrays with them.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -9,7 +10,7 @@ struct Numbers {
     free: Vec<usize>,
 }
 
-/// A number that no other server has for as long as this lives.
+/// A server index that is unique until this value is dropped.
 #[derive(Debug)]
 pub(super) struct Lease(usize);
 

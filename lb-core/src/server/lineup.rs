@@ -1,10 +1,10 @@
-//! The servers of a backend: those of its file, and those that commands add and remove.
+//! A backend's server list, including servers added and removed at run time.
 
 use super::Server;
 use arc_swap::{ArcSwap, Guard};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The servers of a backend in their order. Readers load them without a lock.
+/// A backend's servers, in order. Reads are lock-free.
 #[derive(Debug, Default)]
 pub struct Lineup {
     now: ArcSwap<Vec<Arc<Server>>>,
@@ -12,26 +12,26 @@ pub struct Lineup {
 }
 
 impl Lineup {
-    /// A lineup of these servers.
+    /// Creates a list of `servers`.
     pub fn new(servers: Vec<Arc<Server>>) -> Self {
         Self { now: ArcSwap::from_pointee(servers), editing: Mutex::new(()) }
     }
 
-    /// The servers of now.
+    /// Returns a snapshot of the current servers.
     #[inline]
     pub fn load(&self) -> Guard<Arc<Vec<Arc<Server>>>> {
         self.now.load()
     }
 
-    /// The server of that name.
+    /// Finds a server by name.
     pub fn find(&self, name: &str) -> Option<Arc<Server>> {
         self.load().iter().find(|server| server.name == name).cloned()
     }
 
-    /// Changes the servers, one at a time; algorithms arrange anew.
+    /// Applies `change` to a copy of the list and publishes it. Edits are serialised.
     ///
     /// # Errors
-    /// What the change finds wrong; nothing is changed then.
+    /// Returns the error of `change` and leaves the list unchanged.
     pub(crate) fn edit<T>(
         &self,
         change: impl FnOnce(&mut Vec<Arc<Server>>) -> Result<T, String>,

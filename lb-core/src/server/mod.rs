@@ -1,4 +1,4 @@
-//! A server: its address, state, weight, limits and numbers. It outlives plans.
+//! Backend servers: address, state, weight, limits and statistics. A server survives reloads.
 
 mod address;
 pub mod admission;
@@ -45,102 +45,106 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, AtomicU8, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, Weak};
 
-/// A server.
+/// Runtime state of a backend server, shared by all threads.
 #[derive(Debug)]
 pub struct Server {
-    /// The name.
+    /// The server's name, unique within its backend.
     pub name: String,
     /// The backend's name.
     pub backend: String,
-    /// Where the file, or the system for a name, said at the start that it is.
+    /// The initial address, as configured or as resolved at startup.
     pub start: ServerAddress,
     /// The id within the backend (`sid`).
     pub id: u32,
-    /// A number of its own in this process for as long as it lives, for per-thread pools.
+    /// Process-wide index, unique for the server's lifetime. Used for per-thread pools.
     pub uid: usize,
     _lease: lease::Lease,
-    /// A command has added it.
+    /// Whether the server was added through the runtime API.
     pub dynamic: bool,
-    /// A directory knows it (`discover`).
+    /// Whether the server was added by service discovery (`discover`).
     pub discovered: bool,
-    /// The name that its address is of.
+    /// The host name that the address is resolved from.
     hostname: ArcSwapOption<String>,
-    /// Where it is reached: [`Server::address`], [`Server::set_address`].
+    /// The current address; see [`Server::address`] and [`Server::set_address`].
     whereabouts: address::Whereabouts,
-    /// The port of the client's connection is taken and this added to it, for the line names none of its own: until a
-    /// command or its service's record names one.
+    /// Offset added to the client's destination port when the `server` line has no fixed port.
+    /// Applies until a command or an SRV record sets one.
     port_offset: Option<u16>,
-    /// The line has no address: clients are taken to the one that they wanted to reach.
+    /// Whether the `server` line has a wildcard address, which forwards clients to their original
+    /// destination.
     anywhere: bool,
-    /// The PROXY header that its connections begin with.
+    /// PROXY protocol header sent at the start of each connection.
     pub introduces: Option<proxy_protocol::Style>,
-    /// Further values in that header, by type (`set-proxy-v2-tlv-fmt`).
+    /// Extra PROXY protocol v2 TLVs, by type (`set-proxy-v2-tlv-fmt`).
     pub tlvs: Vec<(u8, Format)>,
-    /// How connections to it are made.
+    /// Transport options for connections to this server.
     pub way: Way,
-    /// Everything else that its line says.
+    /// The parsed `server` line.
     pub config: Arc<model::ServerLine>,
-    /// What it shares with the other servers of its backend.
+    /// State shared with the other servers of the backend.
     pub farm: Arc<Farm>,
-    /// Weight now, before scaling. Change it with [`Server::set_weight`].
+    /// Current weight, before slow start scaling. Change it with [`Server::set_weight`].
     pub weight: AtomicU32,
     /// Administrative state, bits of [`admin`]. Change it with [`Server::set_admin`].
     pub admin: AtomicU8,
     /// Operational state, an [`Operational`]. Change it with [`Server::set_operational`].
     pub operational: AtomicU8,
-    /// Most requests at once; 0: no limit. Change it with [`Server::set_maxconn`].
+    /// Maximum number of concurrent requests; 0 means no limit. Change it with
+    /// [`Server::set_maxconn`].
     pub maxconn: AtomicU32,
-    /// Requests in flight on it (`scur`), counted against `maxconn`.
+    /// Number of requests in flight (`scur`), counted against `maxconn`.
     pub served: AtomicU32,
-    /// Most at once (`smax`).
+    /// Peak number of requests in flight (`smax`).
     pub served_max: AtomicU32,
-    /// Requests waiting for it (`qcur`) ...
+    /// Number of requests in this server's queue (`qcur`).
     pub queued: AtomicU32,
-    /// ... and the most there were.
+    /// Peak queue length (`qmax`).
     pub queued_max: AtomicU32,
-    /// How many idle connections there are ...
+    /// Number of idle connections.
     pub idle: AtomicU32,
-    /// ... and they themselves.
+    /// Pools of idle connections.
     pub idle_connections: Shelves,
-    /// Connections that exchanges share, for threads that have none.
+    /// Multiplexed connections offered to threads that have none of their own.
     pub offers: Offers,
-    /// Connections that it has made itself.
+    /// Connections opened by the server itself (reverse HTTP).
     pub arrivals: Arrivals,
-    /// Milliseconds since the start of the process of the last session; 0: none yet.
+    /// Time of the last session, in milliseconds since process start; 0 if there was none.
     pub last_session: AtomicU64,
-    /// Milliseconds since the start of the process of the last change of state (`lastchg`).
+    /// Time of the last state change (`lastchg`), in milliseconds since process start.
     pub changed: AtomicU64,
-    /// Chosen from when its backend's algorithm last looked; for backup servers, whether they are in use.
+    /// Whether the server is in the current balancing table. For a backup server, whether it is in
+    /// use.
     pub rotating: AtomicBool,
-    /// When it was last chosen, in picks of its backend: least connections take the longest waiting of equals.
+    /// The backend's selection counter when this server was last selected. `leastconn` uses it to
+    /// break ties.
     pub picked: AtomicU64,
-    /// The health checks.
+    /// Health check state, if health checks are configured.
     pub check: Option<Box<Probe>>,
-    /// The agent checks.
+    /// Agent check state, if agent checks are configured.
     pub agent: Option<Box<Probe>>,
-    /// Errors that traffic showed.
+    /// Errors observed in live traffic (`observe`).
     pub observed: Observed,
-    /// How often it went down (`chkdown`).
+    /// Number of transitions to down (`chkdown`).
     pub downs: AtomicU64,
-    /// Milliseconds that it was down, up to the last change.
+    /// Accumulated downtime in milliseconds, up to the last state change.
     pub downtime: AtomicU64,
-    /// The server whose state it follows (`track`): [`Server::tracked`].
+    /// The server whose state this one tracks (`track`); see [`Server::tracked`].
     tracked: ArcSwapOption<Server>,
-    /// The servers that follow it: [`Server::set_trackers`].
+    /// The servers that track this one; see [`Server::set_trackers`].
     trackers: ArcSwap<Vec<Weak<Server>>>,
-    /// The connections that may be ended from outside, if any may.
+    /// Kill handles of the server's sessions, if anything may shut them down.
     pub ties: OnceLock<Ties>,
-    /// Held while its state changes.
+    /// Lock that serialises state changes.
     turning: Mutex<()>,
-    /// A reload has taken it out of the plan: no idle connection to it is kept.
+    /// Set once a reload has removed the server. Its connections are then not kept idle.
     pub retired: AtomicBool,
-    /// Numbers.
+    /// Per-thread statistics counters.
     pub counters: Arc<PerThread<ProxyCounters>>,
 }
 
 impl Server {
-    /// A server as its line has it: up, in maintenance if `disabled`, idle. `threads`: how many traffic threads there
-    /// are.
+    /// Creates a server from its `server` line. It starts up, or in maintenance if `disabled`.
+    /// `threads` is the number of traffic threads.
     pub fn new(
         config: impl Into<Arc<model::ServerLine>>,
         backend: &str,
@@ -159,13 +163,14 @@ impl Server {
             }
             _ => None,
         };
-        // A server without an address waits for its name to have one.
+        // A server without an address stays in maintenance until its name resolves.
         let unresolved = matches!(address, ServerAddress::Unresolved(_));
         let mut maintenance = if unresolved { admin::RESOLUTION_MAINT } else { 0 };
         if config.disabled {
             maintenance |= admin::FORCED_MAINT | admin::CONFIG_MAINT;
         }
-        // A `minconn` above `maxconn` or without one is the limit (manual 5.2 "minconn").
+        // `minconn` becomes the limit if it exceeds `maxconn` or `maxconn` is unset (manual 5.2
+        // "minconn").
         let maxconn = config.maxconn.unwrap_or(0).max(config.minconn.unwrap_or(0));
         let server = Self {
             name: config.name.clone(),
@@ -227,7 +232,7 @@ impl Server {
         server
     }
 
-    /// Thinks of its health as its line says (`init-state`), until it is checked.
+    /// Initialises the health counter from `init-state`.
     fn assume(&self) {
         let initial = self.config.check.initial;
         if let Some(check) = &self.check {
@@ -235,13 +240,14 @@ impl Server {
         }
     }
 
-    /// The server is reached by connections that it makes itself (`rhttp@`).
+    /// Returns whether the server opens the connections itself (reverse HTTP, `rhttp@`).
     #[inline]
     pub fn connects_itself(&self) -> bool {
         self.start == ServerAddress::Reversed
     }
 
-    /// Where a client that reached `dst` is to be taken: a server at address 0.0.0.0 is wherever that is.
+    /// Returns the address to connect to for a client whose destination was `dst`. A wildcard
+    /// address or missing port is taken from `dst`.
     pub fn reach(&self, dst: Option<SocketAddr>) -> ServerAddress {
         let now = self.address();
         let ServerAddress::Inet(mut address) = now else { return now };
@@ -254,7 +260,7 @@ impl Server {
         ServerAddress::Inet(address)
     }
 
-    /// Where it is depends on where clients go.
+    /// Returns whether the server's address or port depends on the client's destination.
     #[inline]
     pub(crate) fn follows_client(&self) -> bool {
         (self.anywhere || self.port_offset.is_some()) && self.is_by_client()
@@ -266,40 +272,44 @@ impl Server {
         self.is_anywhere(&address) || (self.port_offset.is_some() && address.port() == 0)
     }
 
-    /// The offset from the client's port, where the server's port still follows it.
+    /// Returns the offset from the client's destination port, unless a fixed port has been set.
     pub fn port_offset(&self) -> Option<u16> {
         self.port_offset.filter(|_| self.address().port() == 0)
     }
 
-    /// The line has no address, and nobody has given it one since.
+    /// Returns whether the server was configured with a wildcard address and still has one.
     fn is_anywhere(&self, address: &SocketAddr) -> bool {
         self.anywhere && address.ip().is_unspecified()
     }
 
-    /// The connections suit some requests alone: they say or depend on who the client is, or on what it asks for.
+    /// Returns whether connections carry or depend on client or request data, which restricts their
+    /// reuse.
     pub fn is_personal(&self) -> bool {
         self.presents_client() || self.follows_client() || self.way.is_personal()
     }
 
-    /// Connections tell the server who the client is: by a PROXY header, or by where they come from.
+    /// Returns whether connections identify the client, through a PROXY header or their source
+    /// address.
     pub(crate) fn presents_client(&self) -> bool {
         self.introduces.is_some() || self.way.source.is_personal()
     }
 
-    /// The connections are for one request each: they say or depend on what that is.
+    /// Returns whether connections carry or depend on per-request data, so that each serves only
+    /// one request.
     pub fn is_single_use(&self) -> bool {
         let introduced = |style: proxy_protocol::Style| style.unique_id || !self.tlvs.is_empty();
         self.introduces.is_some_and(introduced) || self.way.source.is_by_request()
     }
 
-    /// The way to it for an exchange.
+    /// Returns the connection route for an exchange.
     #[inline]
     pub(crate) fn route(&self, exchange: &Exchange) -> Route<'_> {
         self.way.to(self.reach(exchange.dst()), exchange)
     }
 
-    /// Most requests that it may take just now: between `minconn` and `maxconn` by the load of the backend
-    /// against `fullconn` (manual 5.2 "minconn"), less while it warms up; 0: no limit.
+    /// Returns the current concurrency limit, or 0 for none. It scales from `minconn` to `maxconn`
+    /// with the backend's load relative to `fullconn` (manual 5.2 "minconn"), and is reduced during
+    /// slow start.
     pub fn limit(&self) -> u32 {
         let maxconn = self.maxconn.load(Ordering::Relaxed);
         let limit = match self.config.minconn {
@@ -309,7 +319,7 @@ impl Server {
         if limit == 0 { 0 } else { self.throttled(limit) }
     }
 
-    /// A new request would be served at once.
+    /// Returns whether a new request would be served without queueing.
     pub fn has_room(&self) -> bool {
         let limit = self.limit();
         limit == 0
@@ -317,7 +327,7 @@ impl Server {
     }
 }
 
-/// No address in particular.
+/// Returns whether `address` is a wildcard address.
 fn is_anywhere(address: &model::Address) -> bool {
     let model::Address::Inet { host, .. } = address else { return false };
     match host {
@@ -327,7 +337,8 @@ fn is_anywhere(address: &model::Address) -> bool {
     }
 }
 
-/// What is added to the client's port: a line may give none (`10.0.0.1`) or an offset (`10.0.0.1:+10`, `:-10`).
+/// Returns the offset added to the client's port: 0 without a port (`10.0.0.1`), or as written
+/// (`10.0.0.1:+10`, `:-10`).
 fn port_offset(address: &model::Address) -> Option<u16> {
     match address {
         model::Address::Inet { offset: Some(offset), .. } => Some(*offset as u16),

@@ -1,7 +1,7 @@
-//! Slots on servers, and the queues of those who wait for one (manual 5.2 "maxconn", "maxqueue").
+//! Server slots and the queues of requests waiting for one (manual 5.2 "maxconn", "maxqueue").
 //!
-//! A request below the limit takes its slot with one atomic operation. Only where one must wait, or where a slot is
-//! given back while others wait, the farm's lock is taken.
+//! Below the limit, taking a slot costs one atomic operation. The server pool's lock is taken only
+//! to queue a request, or to release a slot while others are queued.
 
 use super::{Farm, Server};
 use crate::clock;
@@ -10,14 +10,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::oneshot;
 
-/// A request's place among those that a server serves at once. Dropping it gives the place to the next.
+/// One unit of a server's concurrency limit. Dropping it passes it to the next queued request.
 #[derive(Debug)]
 pub struct Slot {
     server: Option<Arc<Server>>,
 }
 
 impl Slot {
-    /// Takes a slot if there is one now, past any queue.
+    /// Takes a free slot, if any, bypassing the queues.
     pub(crate) fn take(server: &Arc<Server>) -> Option<Self> {
         let limit = server.limit();
         let served = if limit == 0 {
@@ -32,12 +32,12 @@ impl Slot {
         Some(Self { server: Some(server.clone()) })
     }
 
-    /// The server.
+    /// Returns the server that this slot belongs to.
     pub fn server(&self) -> Option<&Arc<Server>> {
         self.server.as_ref()
     }
 
-    /// Gives the slot back without waking anyone.
+    /// Releases the slot without dequeuing another request.
     pub(crate) fn give_back_quietly(mut self) {
         if let Some(server) = self.server.take() {
             server.served.fetch_sub(1, Ordering::SeqCst);
@@ -54,34 +54,34 @@ impl Drop for Slot {
     }
 }
 
-/// What becomes of one that waited. The number is how far it had to move up in the queue.
+/// Outcome for a queued request, with the number of queue positions it advanced.
 #[derive(Debug)]
 pub enum Turn {
-    /// The request has a slot.
+    /// The request has obtained a slot.
     Slot(Slot, u32),
-    /// The server that it waited for went down: it shall choose again.
+    /// The server went down, so the request must select another.
     Again(u32),
 }
 
-/// Which queue a request waits in.
+/// Identifies the queue that a request waits in.
 #[derive(Clone, Debug)]
 pub(crate) enum Place {
-    /// A server's own.
+    /// The queue of one server.
     Server(Arc<Server>),
-    /// The backend's.
+    /// The backend's shared queue.
     Backend,
 }
 
-/// How early a request's turn comes, by its rules (manual 4.2 "http-request set-priority-class").
+/// Queue priority of a request, set by rules (manual 4.2 "http-request set-priority-class").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Priority {
-    /// Lower classes go first.
+    /// Priority class; lower classes are served first.
     pub class: i32,
-    /// In its class it waits as if it had come so many milliseconds later.
+    /// Milliseconds added to the arrival time when ordering requests within a class.
     pub offset: i32,
 }
 
-/// A place in a queue: by class, then by the time of coming, which an offset moves, then by age.
+/// Sort key in a queue: class, then arrival time plus offset, then arrival order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Rank {
     class: i32,
@@ -89,36 +89,38 @@ pub(crate) struct Rank {
     ticket: u64,
 }
 
-/// One that waits.
+/// A queued request's entry.
 #[derive(Debug)]
 pub(crate) struct Waiter {
     pub(crate) tell: oneshot::Sender<Turn>,
     start: u32,
 }
 
-/// A queue, by rank.
+/// A queue of requests, sorted by rank.
 #[derive(Debug, Default)]
 pub(crate) struct Line {
     pub(crate) waiters: BTreeMap<Rank, Waiter>,
-    /// How many left it for a slot, ever.
+    /// Wrapping count of the requests dequeued from the front.
     advanced: u32,
 }
 
 impl Line {
-    /// How many had their turn since the one of that rank came, and itself; 0 when it is not there.
+    /// Returns the number of requests dequeued since `rank` was queued, plus one for itself; 0 if
+    /// it is not queued.
     pub(crate) fn position(&self, rank: Rank) -> u32 {
         self.waiters.get(&rank).map_or(0, |waiter| self.advanced.wrapping_sub(waiter.start).wrapping_add(1))
     }
 }
 
-/// The backend's queue and its servers' own.
+/// The backend's queue and the per-server queues.
 #[derive(Debug, Default)]
 pub(crate) struct Queues {
     next_ticket: u64,
-    /// The latest time at which one came, in milliseconds: threads' clocks differ by some.
+    /// Latest arrival time in milliseconds, kept monotonic because the threads' clocks differ
+    /// slightly.
     now: i64,
     backend: Line,
-    /// By the servers' uid; a line is made when its server is first waited for.
+    /// Per-server queues by uid, created on first use.
     servers: HashMap<usize, Line>,
 }
 
@@ -130,7 +132,7 @@ impl Queues {
         }
     }
 
-    /// Adds one; its rank.
+    /// Queues a request and returns its rank.
     pub(crate) fn push(&mut self, place: &Place, priority: Priority, tell: oneshot::Sender<Turn>) -> Rank {
         self.next_ticket += 1;
         self.now = self.now.max(i64::try_from(clock::millis()).unwrap_or(i64::MAX));
@@ -144,12 +146,12 @@ impl Queues {
         rank
     }
 
-    /// Drops the queues of servers that nobody waits in.
+    /// Drops the empty per-server queues.
     pub(crate) fn forget_empty(&mut self) {
         self.servers.retain(|_, line| !line.waiters.is_empty());
     }
 
-    /// Where the first of those waits who may take a slot of `server`.
+    /// Returns the queue that holds the highest-priority request eligible for `server`.
     pub(crate) fn first(&self, server: &Arc<Server>, takes_any: bool) -> Option<Place> {
         let first = |line: &Line| line.waiters.first_key_value().map(|(rank, _)| *rank);
         let own = self.servers.get(&server.uid).and_then(first);
@@ -162,7 +164,8 @@ impl Queues {
         }
     }
 
-    /// Takes the first of a queue, with the number of those who went before it while it waited, itself included.
+    /// Dequeues the first request. Also returns the number of requests dequeued while it waited,
+    /// including itself.
     pub(crate) fn pop(&mut self, place: &Place) -> Option<(Waiter, u32)> {
         let line = self.line(place)?;
         let (_, waiter) = line.waiters.pop_first()?;
@@ -172,7 +175,7 @@ impl Queues {
     }
 }
 
-/// A request that waits in a queue; a future of its [`Turn`]. Dropping it leaves the queue.
+/// A queued request that can await its [`Turn`]. Dropping it leaves the queue.
 #[derive(Debug)]
 pub struct Waiting {
     farm: Arc<Farm>,
@@ -186,7 +189,7 @@ impl Waiting {
         Self { farm, place, rank, told }
     }
 
-    /// The server whose own queue it is; none for the backend's.
+    /// Returns the server whose queue holds the request, or `None` for the backend's queue.
     pub fn server(&self) -> Option<&Arc<Server>> {
         match &self.place {
             Place::Server(server) => Some(server),
@@ -194,21 +197,22 @@ impl Waiting {
         }
     }
 
-    /// What the logs say of one that gives up now: how many had their turn while it waited, and itself.
+    /// Returns the queue position to log if the request gives up: the number dequeued while it
+    /// waited, plus one.
     pub fn position(&self) -> u32 {
         self.farm.position(&self.place, self.rank)
     }
 
-    /// Waits. Cancel-safe: may be polled again, or dropped to leave the queue.
+    /// Waits until the request is dequeued. Cancel safe.
     pub async fn turn(&mut self) -> Turn {
-        // The sender lives in the queue until it answers, and the queue as long as we do.
+        // The queue holds the sender until it sends, and `self` keeps the queue alive.
         (&mut self.told).await.unwrap_or(Turn::Again(0))
     }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        // Where the turn has come meanwhile, the slot is in `told`, whose drop gives it on.
+        // If a slot was assigned meanwhile, dropping `told` passes it on.
         drop(self.farm.leave(&self.place, self.rank));
     }
 }

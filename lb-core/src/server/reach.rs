@@ -1,4 +1,5 @@
-//! The way to a server, for requests and sessions alike: choosing a server, waiting in its queue, connecting, trying again.
+//! Obtains a server connection for an HTTP request or TCP session: server selection, queueing,
+//! connecting and retries.
 
 use super::{Admission, Attempts, Refusal, Server, Slot, Tie, Turn, admit};
 use crate::check::Event;
@@ -14,25 +15,25 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-/// Why there is no connection.
+/// Reason why no server connection was obtained.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum NoConnection {
-    /// No server, or no place in a queue.
+    /// No server is available, or the queue was full or timed out.
     Refused(Refusal),
-    /// The client went away meanwhile.
+    /// The client disconnected during the given phase.
     Aborted(Phase),
-    /// All attempts failed, the last by a timeout.
+    /// All attempts failed, the last one with a timeout.
     TimedOut,
     /// All attempts failed.
     Failed,
-    /// This machine has no socket left.
+    /// A local resource, such as sockets, is exhausted.
     Resource,
-    /// An operator ended the exchange.
+    /// An operator killed the exchange.
     Killed,
 }
 
 impl NoConnection {
-    /// The termination state that the log shows.
+    /// Returns the termination state for the log.
     pub(crate) fn termination(self) -> (Cause, Phase) {
         match self {
             Self::Refused(Refusal::NoServer) | Self::Failed => (Cause::Server, Phase::Connect),
@@ -45,18 +46,19 @@ impl NoConnection {
         }
     }
 
-    /// The time in a queue ended without a place on a server.
+    /// Returns whether the request timed out or was aborted while queued.
     pub(crate) fn is_from_queue(self) -> bool {
         matches!(self, Self::Refused(Refusal::QueueTimeout) | Self::Aborted(Phase::Queue))
     }
 }
 
-/// Longest pause before a server that refused at once is tried again, as in HAProxy.
+/// Maximum delay before retrying a server that refused the connection, as in HAProxy.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What an exchange has of a connection to its server: all of it, or a stream.
+/// An exchange's share of a server connection: the whole connection or one stream.
 pub(crate) trait Part {
-    /// Ties the connection to its server's fate.
+    /// Registers the connection to be shut down on a server state change (`on-marked-down`,
+    /// `on-marked-up`).
     fn tie(&self, server: &Arc<Server>) -> Option<Tie>;
 }
 
@@ -74,21 +76,21 @@ impl Part for Link {
     }
 }
 
-/// An exchange that needs a connection, with its client's side.
+/// An exchange that needs a server connection, together with its client side.
 pub(crate) trait Waiter {
-    /// What the exchange uses of a connection.
+    /// The connection or stream that the exchange uses.
     type Part: Part;
 
-    /// The exchange that needs the connection.
+    /// Returns the exchange that needs the connection.
     fn exchange(&mut self) -> &mut Exchange;
 
-    /// Where operators see the exchange.
+    /// Returns the exchange's entry in the session table.
     fn entry(&self) -> Option<&Entry>;
 
-    /// Waits for something while the client is watched, at most for `limit`; none: that time is over.
+    /// Awaits `wanted` while monitoring the client. Returns `None` if `limit` elapses first.
     ///
     /// # Errors
-    /// The client has left, or an operator has ended the exchange.
+    /// Fails if the client disconnects or an operator kills the exchange.
     async fn meanwhile<T>(
         &mut self,
         backend: &Backend,
@@ -97,23 +99,23 @@ pub(crate) trait Waiter {
         wanted: impl Future<Output = T>,
     ) -> Result<Option<T>, NoConnection>;
 
-    /// The next attempt goes to this server.
+    /// Called when `server` is selected for the next attempt.
     fn chosen(&mut self, _server: &Arc<Server>) {}
 
-    /// An idle connection to the server that the exchange may use.
+    /// Returns an existing connection to the server that the exchange may reuse.
     fn reuse(&mut self, _backend: &Backend, _server: &Arc<Server>) -> Option<Self::Part> {
         None
     }
 
-    /// What of a fresh connection carries the exchange.
+    /// Turns a new connection into the connection or stream that carries the exchange.
     fn carry(&mut self, backend: &Backend, server: &Arc<Server>, io: Io) -> Self::Part;
 }
 
-/// A connection to a server, by trying until one is there or the attempts are used up; and how much of `first` was sent
-/// on it. `direct` is the server that a rule or a cookie asks for.
+/// Connects to a server, retrying while attempts remain. Returns the connection and the number of
+/// bytes of `first` already sent. `direct` is the server required by a rule or cookie.
 ///
 /// # Errors
-/// There is none.
+/// Returns the reason why no connection was obtained.
 pub(crate) async fn reach<W: Waiter>(
     waiter: &mut W,
     backend: &Arc<Backend>,
@@ -131,7 +133,7 @@ pub(crate) async fn reach<W: Waiter>(
         let moved = attempts.count(backend, &server, clock::at(now));
         waiter.chosen(&server);
         let exchange = waiter.exchange();
-        // Retries on the same server are no time in a queue.
+        // Retries on the same server do not count as queue time.
         if moved || exchange.times.dequeued.is_none() {
             exchange.times.dequeued = Some(now);
         }
@@ -149,7 +151,8 @@ pub(crate) async fn reach<W: Waiter>(
             return Ok((upstream(waiter.exchange(), &server, (io, true), in_use, slot), 0));
         }
         if server.connects_itself() {
-            // A server of reverse HTTP connects when it likes: there is nothing to try.
+            // A reverse HTTP server opens the connections itself, so there is nothing to connect
+            // to.
             server.counters.mine().econ.inc();
             backend.stats.counters.mine().econ.inc();
             return Err(NoConnection::Failed);
@@ -159,12 +162,12 @@ pub(crate) async fn reach<W: Waiter>(
         backend.stats.counters.mine().connect.inc();
         let limit = waiter.exchange().connect_timeout(backend);
         let opening = Opening::of(&server, waiter.exchange());
-        // The waiter keeps the time.
+        // The waiter enforces the connect timeout.
         let mut never = Deadline::default();
-        // A server of HTTP/2 hears something else first.
+        // Send the request while connecting only for HTTP/1; HTTP/2 needs its preface first.
         let first = if server.way.speech.wanted(waiter.exchange()) == Some(false) { first } else { b"" };
         let opened = {
-            // Pinned here, for the waiter would keep it twice.
+            // Pinned here so that the waiter's future does not store it twice.
             let opened = pin!(opening.make(first, &mut never));
             waiter.meanwhile(backend, Phase::Connect, limit, opened).await?
         };
@@ -175,7 +178,8 @@ pub(crate) async fn reach<W: Waiter>(
                 }
                 let exchange = waiter.exchange();
                 exchange.server_marking.apply(&io);
-                // A server nearby is connected to within a single step.
+                // A connect to a nearby server can finish within one poll, so read the precise
+                // clock.
                 exchange.times.connected = Some(Instant::now());
                 exchange.server_connection.unopened = None;
                 server.observe(Event::Connected);
@@ -211,14 +215,14 @@ pub(crate) async fn reach<W: Waiter>(
     }
 }
 
-/// Operators see that the exchange goes on with something else.
+/// Updates the exchange's stage in the session table.
 fn enter(waiter: &impl Waiter, stage: Stage) {
     if let Some(entry) = waiter.entry() {
         entry.enter(stage);
     }
 }
 
-/// Ties a connection to its server's fate.
+/// Bundles a connection with its slot and kill handle.
 fn upstream<P: Part>(
     exchange: &mut Exchange,
     server: &Arc<Server>,
@@ -231,7 +235,7 @@ fn upstream<P: Part>(
     Box::new(Upstream { tie, io, in_use, slot, reused })
 }
 
-/// A place on a server, waiting in a queue for it if need be.
+/// Obtains a slot on a server, queueing if necessary.
 async fn admitted<W: Waiter>(
     waiter: &mut W,
     backend: &Backend,

@@ -1,4 +1,4 @@
-//! What is said of a server whose address, name or state has changed: lines of its backend's logs, as HAProxy has them.
+//! Log messages for changes of a server's address, host name or state, with HAProxy's wording.
 
 use super::{Server, ServerAddress};
 use crate::proxy::Backend;
@@ -13,7 +13,7 @@ fn say(backend: &Backend, level: u8, line: &str) {
     tracing::info!(backend = backend.name, "{line}");
 }
 
-/// The server has another address or port.
+/// Logs a change of the server's address or port.
 pub(crate) fn moved(backend: &Backend, server: &Server, from: &ServerAddress, to: SocketAddr, by: &str) {
     let mut changes = Vec::new();
     if from.ip() != Some(to.ip()) {
@@ -21,7 +21,7 @@ pub(crate) fn moved(backend: &Backend, server: &Server, from: &ServerAddress, to
         changes.push(format!("IP changed from '{from}' to '{}'", to.ip()));
     }
     if from.port() != to.port() {
-        // A server without a port takes the client's, and adds nothing to it.
+        // A server without a port uses the client's port with offset 0, shown as `+0`.
         let relative = if from.port() == 0 { "+" } else { "" };
         changes.push(format!("port changed from '{relative}{}' to '{}'", from.port(), to.port()));
     }
@@ -29,13 +29,13 @@ pub(crate) fn moved(backend: &Backend, server: &Server, from: &ServerAddress, to
     say(backend, LEVEL_NOTICE, &line);
 }
 
-/// The server has another host name.
+/// Logs a change of the server's host name.
 pub(crate) fn renamed(backend: &Backend, server: &Server, from: &str, to: &str, by: &str) {
     let line = format!("{}/{} changed its FQDN from {from} to {to} by {by}", backend.name, server.name);
     say(backend, LEVEL_NOTICE, &line);
 }
 
-/// The server's name has an address again.
+/// Logs that the server's name resolves again.
 pub(crate) fn resolves(backend: &Backend, server: &Server) {
     let title = format!("Server {}/{}", backend.name, server.name);
     say(backend, LEVEL_NOTICE, &format!("{title} administratively READY thanks to valid DNS answer."));

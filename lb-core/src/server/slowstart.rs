@@ -1,18 +1,18 @@
-//! Servers that come back take their share little by little (manual 5.2 "slowstart").
+//! Slow start: ramps up the traffic to a server that comes back up (manual 5.2 "slowstart").
 
 use super::{Operational, Server};
 use crate::clock;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-/// Parts of the weight that one that warms up takes more and more of.
+/// Number of steps in which the weight ramps up.
 pub const STEPS: u32 = 16;
 
-/// How often the weight follows, at most.
+/// Minimum interval between weight updates.
 const TICK: Duration = Duration::from_secs(1);
 
 impl Server {
-    /// While it warms up: the seconds since it came up, and those that it takes.
+    /// Returns the elapsed and total slow start time in seconds, or `None` outside slow start.
     fn warming(&self) -> Option<(u64, u64)> {
         if Operational::of(self.operational.load(Ordering::Relaxed)) != Operational::Starting {
             return None;
@@ -22,26 +22,26 @@ impl Server {
         (since < whole).then_some((since, whole))
     }
 
-    /// The server takes less than its share for now.
+    /// Returns whether the server is in slow start.
     pub fn is_warming(&self) -> bool {
         self.warming().is_some()
     }
 
-    /// How many of [`STEPS`] parts of its weight it takes now.
+    /// Returns the current fraction of the server's weight, out of [`STEPS`].
     pub fn warmth(&self) -> u32 {
         let Some((since, whole)) = self.warming() else { return STEPS };
         let parts = (u64::from(STEPS) * since + whole) / whole;
         u32::try_from(parts).unwrap_or(STEPS).clamp(1, STEPS)
     }
 
-    /// In how many milliseconds its share has grown; none: it does not grow.
+    /// Returns the milliseconds until the next weight update, or `None` outside slow start.
     pub(crate) fn warms_in(&self) -> Option<u64> {
         self.warming()?;
         let step = self.config.slowstart? / 20;
         u64::try_from(step.max(TICK).as_millis()).ok()
     }
 
-    /// The limit of connections as it is for now; never less than one.
+    /// Scales a connection limit by the slow start progress, to no less than 1.
     pub(super) fn throttled(&self, limit: u32) -> u32 {
         match self.warming() {
             Some((since, whole)) if limit > 0 => {
@@ -52,7 +52,7 @@ impl Server {
         }
     }
 
-    /// The share of its weight that it takes, in percent, while that is throttled (`throttle`).
+    /// Returns the current percentage of the server's weight during slow start (`throttle`).
     pub fn throttle(&self) -> Option<u32> {
         if !self.is_warming() || self.draining() {
             return None;

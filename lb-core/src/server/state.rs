@@ -1,4 +1,4 @@
-//! A server's state, and what follows from a change of it.
+//! Administrative and operational server states.
 
 use super::Server;
 use crate::check::Announcer;
@@ -6,47 +6,49 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// Bits of [`Server::admin`], as HAProxy's `srv_admin_state` numbers them (`show servers state`).
+/// Bits of [`Server::admin`], with the values of HAProxy's `srv_admin_state`
+/// (`show servers state`).
 pub mod admin {
     /// Forced into maintenance.
     pub const FORCED_MAINT: u8 = 0x01;
-    /// Inherited maintenance.
+    /// Maintenance inherited from a tracked server.
     pub const INHERITED_MAINT: u8 = 0x02;
-    /// `disabled` in the configuration, whatever commands have made of it since: no maintenance by itself.
+    /// `disabled` in the configuration, regardless of later commands. Does not imply maintenance by
+    /// itself.
     pub const CONFIG_MAINT: u8 = 0x04;
-    /// Forced drain.
+    /// Forced into drain mode.
     pub const FORCED_DRAIN: u8 = 0x08;
-    /// Inherited drain.
+    /// Drain mode inherited from a tracked server.
     pub const INHERITED_DRAIN: u8 = 0x10;
-    /// Maintenance because its name does not resolve.
+    /// In maintenance because the host name does not resolve.
     pub const RESOLUTION_MAINT: u8 = 0x20;
-    /// The host name is not that of the configuration.
+    /// The host name differs from the configured one.
     pub const HOSTNAME: u8 = 0x40;
-    /// Any maintenance.
+    /// Mask of the bits that put a server in maintenance.
     pub const MAINT: u8 = FORCED_MAINT | INHERITED_MAINT | RESOLUTION_MAINT;
-    /// Any drain.
+    /// Mask of the bits that put a server in drain mode.
     pub const DRAIN: u8 = FORCED_DRAIN | INHERITED_DRAIN;
 }
 
 /// Administrative states of a server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ServerState {
-    /// `ready`.
+    /// `ready`: in normal service.
     Ready,
-    /// `drain`: takes no new sessions.
+    /// `drain`: accepts no new sessions.
     Drain,
-    /// `maint`: out of use.
+    /// `maint`: out of service.
     Maint,
-    /// `disable server`: the same as `maint`.
+    /// `disable server`: equivalent to `maint`.
     Disabled,
-    /// `enable server`: the same as `ready`.
+    /// `enable server`: equivalent to `ready`.
     Enabled,
 }
 
-/// Operational state, as HAProxy's `srv_op_state` numbers it.
+/// Operational state, with the values of HAProxy's `srv_op_state`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
-#[allow(missing_docs)] // each is the state of that name
+#[allow(missing_docs)] // the variants are HAProxy's states of the same names
 pub enum Operational {
     Stopped = 0,
     Starting = 1,
@@ -55,7 +57,7 @@ pub enum Operational {
 }
 
 impl Operational {
-    /// The state of that number; any other is stopped.
+    /// Converts a `srv_op_state` value. Unknown values mean stopped.
     pub fn of(number: u8) -> Self {
         match number {
             1 => Self::Starting,
@@ -67,38 +69,41 @@ impl Operational {
 }
 
 impl Server {
-    /// The operational state.
+    /// Returns the operational state.
     pub fn state(&self) -> Operational {
         match Operational::of(self.operational.load(Ordering::Relaxed)) {
-            // Nothing happens at the moment when it has warmed up: whoever looks sees it.
+            // No event marks the end of slow start; it is derived from the time on each read.
             Operational::Starting if !self.is_warming() => Operational::Running,
             state => state,
         }
     }
 
-    /// In maintenance, for whatever reason.
+    /// Returns whether the server is in maintenance for any reason.
     pub fn in_maintenance(&self) -> bool {
         self.admin.load(Ordering::Relaxed) & admin::MAINT != 0
     }
 
-    /// In drain: by command, or because its weight is 0.
+    /// Returns whether the server is in drain mode or has weight 0.
     pub fn draining(&self) -> bool {
         self.admin.load(Ordering::Relaxed) & admin::DRAIN != 0 || self.weight.load(Ordering::Relaxed) == 0
     }
 
-    /// May take new requests: running, not in maintenance or drain, with a weight.
+    /// Returns whether the server may take new requests: running, with a non-zero weight, and not
+    /// in maintenance or drain.
     pub fn usable(&self) -> bool {
         matches!(self.state(), Operational::Starting | Operational::Running)
             && !self.in_maintenance()
             && !self.draining()
     }
 
-    /// Running and not in maintenance: may serve persistent sessions.
+    /// Returns whether the server may serve persistent sessions: not stopped and not in
+    /// maintenance.
     pub fn up(&self) -> bool {
         self.state() != Operational::Stopped && !self.in_maintenance()
     }
 
-    /// Sets the weight, 0 to 256; 0 lets running and persistent sessions go on and takes no new ones.
+    /// Sets the weight, from 0 to 256. With weight 0, only existing and persistent sessions are
+    /// served.
     pub fn set_weight(self: &Arc<Self>, weight: u32) {
         let weight = weight.min(256);
         let announcer = self.farm.announcer();
@@ -112,7 +117,7 @@ impl Server {
         }
     }
 
-    /// Sets how many requests it takes at once; 0: no limit.
+    /// Sets the maximum number of concurrent requests; 0 means no limit.
     pub fn set_maxconn(self: &Arc<Self>, maxconn: u32) {
         self.maxconn.store(maxconn, Ordering::Relaxed);
         self.farm.dispatch(self);

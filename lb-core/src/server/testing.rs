@@ -9,7 +9,7 @@ pub(crate) fn place() -> model::Place {
     model::Place { file: "test.cfg".into(), line: 1 }
 }
 
-/// A backend's section without anything in it.
+/// Returns an empty backend section.
 pub(crate) fn proxy() -> model::Proxy {
     model::Proxy {
         kind: model::ProxyKind::Backend,
@@ -20,7 +20,7 @@ pub(crate) fn proxy() -> model::Proxy {
     }
 }
 
-/// The line of a server on loopback.
+/// Returns a `server` line with a loopback address.
 pub(crate) fn line(name: &str, weight: u32) -> model::ServerLine {
     model::ServerLine {
         name: name.into(),
@@ -35,13 +35,14 @@ pub(crate) fn line(name: &str, weight: u32) -> model::ServerLine {
     }
 }
 
-/// Servers `s1`, `s2`, ... of those weights in one farm of backend `b`; `edit` may change their lines.
+/// Creates servers `s1`, `s2`, ... of backend `b` with the given weights. `edit` may modify their
+/// `server` lines.
 pub(crate) fn servers(weights: &[u32], edit: impl Fn(&mut model::ServerLine)) -> Vec<Arc<Server>> {
     let farm = Farm::new(Arc::new(ProxyStats::new(1)), 0, true);
     servers_of(&farm, weights, edit)
 }
 
-/// [`servers`] in a given farm.
+/// Like [`servers`], but in an existing server pool.
 pub(crate) fn servers_of(
     farm: &Arc<Farm>,
     weights: &[u32],

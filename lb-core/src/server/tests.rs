@@ -19,7 +19,8 @@ struct Bench {
 impl Bench {
     fn new(algorithm: &'static str, count: usize, edit: impl Fn(&mut model::ServerLine)) -> Self {
         let stats = Arc::new(ProxyStats::new(1));
-        // Those who are served elsewhere: without any, a queue would never move and turns be taken past it.
+        // Simulate other active sessions; without any, the balancer lets new requests bypass the
+        // queue.
         stats.current.store(1000, Ordering::Relaxed);
         let farm = Farm::new(stats.clone(), 0, true);
         let servers = testing::servers_of(&farm, &vec![1; count], edit);
@@ -118,10 +119,10 @@ fn one_that_leaves_loses_nothing() {
     let (first, mut second, third) = (bench.wait(None), bench.wait(None), bench.wait(None));
     assert_eq!(third.position(), 1);
     drop(slot);
-    // haproxy 2.6.12 logs a request that gives up with the turns that others had, and one for itself.
+    // HAProxy 2.6.12 logs an aborted request's position as the number dequeued meanwhile, plus one.
     assert_eq!(third.position(), 2);
     drop(third);
-    // The first has its slot now, and goes without having looked.
+    // The first request has been assigned a slot and is dropped without being polled.
     assert_eq!(bench.queued(), (1, vec![0]));
     drop(first);
     assert!(granted(&mut second).is_some());
@@ -195,8 +196,8 @@ fn without_servers_there_is_no_queue() {
 }
 
 proptest! {
-    /// However requests come, go and give up: the limit holds, nobody waits beside a free slot, and each queue is
-    /// served in order.
+    /// For any sequence of arrivals, completions and aborts, the limit holds, no request waits
+    /// while a slot is free, and each queue is served in order.
     #[test]
     fn queues_are_fair(
         steps in prop::collection::vec((0u8..4, any::<prop::sample::Index>()), 1..200),
@@ -216,7 +217,7 @@ proptest! {
                 3 if !waiting.is_empty() => drop(waiting.remove(index.index(waiting.len()))),
                 _ => {}
             }
-            // Whoever is served must be the oldest in its queue.
+            // A request that gets a slot must be the oldest in its queue.
             let mut stuck = [false; 3];
             let mut rest = Vec::new();
             for mut one in waiting {
@@ -246,7 +247,7 @@ proptest! {
     }
 }
 
-/// Many threads at once: the limit is never passed, and all come through.
+/// With concurrent threads, the limit is never exceeded and every request completes.
 #[test]
 fn threads_share_slots() {
     let bench = Arc::new(Bench::new("leastconn", 2, |line| line.maxconn = Some(2)));
@@ -277,7 +278,8 @@ fn threads_share_slots() {
     assert_eq!(bench.queued(), (0, vec![0, 0]));
 }
 
-/// `set-priority-class` and `set-priority-offset`: lower classes first, and in a class by the time of coming, moved.
+/// `set-priority-class` and `set-priority-offset`: lower classes go first, then earlier arrival
+/// time plus offset.
 #[test]
 fn turns_go_by_class_and_then_by_time() {
     let mut bench = Bench::new("roundrobin", 1, |line| line.maxconn = Some(1));
@@ -311,7 +313,7 @@ fn turns_go_by_class_and_then_by_time() {
     assert_eq!(order, ["high", "soon", "plain", "second", "late", "low"]);
 }
 
-/// `init-state`: what is thought of a server at the start, and again when it leaves maintenance.
+/// `init-state` sets a server's health at startup and when it leaves maintenance.
 #[test]
 fn servers_begin_as_their_lines_say() {
     use model::InitState::{Down, FullyDown, FullyUp, Up};

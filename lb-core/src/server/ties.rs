@@ -1,4 +1,5 @@
-//! Connections that end with their server, or with another's return (manual 5.2 "on-marked-down", "on-marked-up").
+//! Shuts down connections when their server goes down, or when an active server replaces their
+//! backup (manual 5.2 "on-marked-down", "on-marked-up").
 
 use super::Server;
 use crate::exchange::Cause;
@@ -8,23 +9,24 @@ use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::sync::atomic::{AtomicU8, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The connections to one server that are ended from outside. Only servers that a configuration asks it of have any.
+/// Registry of a server's connections that may be shut down on a state change. Exists only where
+/// configured.
 #[derive(Debug, Default)]
 pub struct Ties(Mutex<HashMap<RawFd, Held>>);
 
-/// A connection, and how many exchanges it carries.
+/// A registered connection and the number of exchanges it carries.
 #[derive(Debug, Default)]
 struct Held {
     severed: Arc<Severed>,
     exchanges: usize,
 }
 
-/// Whether, and why, the connection of an exchange was ended from outside.
+/// Records whether and why a connection was shut down by a server state change.
 #[derive(Debug, Default)]
 pub struct Severed(AtomicU8);
 
 impl Severed {
-    /// Why; none: it was not.
+    /// Returns the termination cause, or `None` if the connection was not shut down.
     pub fn cause(&self) -> Option<Cause> {
         match self.0.load(Ordering::Acquire) {
             b'D' => Some(Cause::Down),
@@ -34,7 +36,8 @@ impl Severed {
     }
 }
 
-/// Keeps a connection among the ties of its server. It must be dropped before the connection is closed.
+/// Kill handle that keeps a connection in its server's registry. Must be dropped before the
+/// connection is closed.
 #[derive(Debug)]
 pub struct Tie {
     server: Arc<Server>,
@@ -43,7 +46,7 @@ pub struct Tie {
 }
 
 impl Tie {
-    /// For the exchange that the connection carries.
+    /// Returns the shared shutdown flag, for the exchange that uses the connection.
     pub fn severed(&self) -> &Arc<Severed> {
         &self.severed
     }
@@ -53,7 +56,8 @@ impl Drop for Tie {
     fn drop(&mut self) {
         if let Some(ties) = self.server.ties.get() {
             let mut ties = ties.0.lock().unwrap_or_else(PoisonError::into_inner);
-            // One that was severed is not held any more, and another may have its number.
+            // A connection that was shut down is already unregistered, and its descriptor number
+            // may have been reused.
             if let Some(held) = ties.get_mut(&self.fd)
                 && Arc::ptr_eq(&held.severed, &self.severed)
             {
@@ -67,7 +71,7 @@ impl Drop for Tie {
 }
 
 impl Server {
-    /// Ties a connection to the server, where its connections may be ended from outside.
+    /// Registers a connection, if this server's connections may be shut down on a state change.
     #[inline]
     pub fn tie(self: &Arc<Self>, connection: BorrowedFd<'_>) -> Option<Tie> {
         let ties = self.ties.get()?;
@@ -78,32 +82,33 @@ impl Server {
             held.exchanges += 1;
             Arc::clone(&held.severed)
         };
-        // The server may have gone down since it was chosen, before there was a tie to sever.
+        // The server may have gone down between its selection and this registration.
         if !self.up() {
             self.end_sessions();
         }
         Some(Tie { server: Arc::clone(self), fd, severed })
     }
 
-    /// Ends all connections that are tied to it.
+    /// Shuts down all registered connections.
     fn sever(&self, cause: Cause) {
         let Some(ties) = self.ties.get() else { return };
-        // Held to the end: no descriptor is closed, and means something else, before its tie is gone.
+        // Hold the lock throughout, so that no descriptor can be closed and reused before it is
+        // shut down.
         for (fd, held) in ties.0.lock().unwrap_or_else(PoisonError::into_inner).drain() {
             held.severed.0.store(cause as u8, Ordering::Release);
-            // One that is not connected any more needs no end.
+            // An error means that the socket is already disconnected.
             let _ = shutdown(fd, Shutdown::Both);
         }
     }
 
-    /// The server went down: its sessions end, if they are to.
+    /// Applies `on-marked-down shutdown-sessions`.
     pub(super) fn end_sessions(&self) {
         if self.config.check.shutdown_sessions {
             self.sever(Cause::Down);
         }
     }
 
-    /// The server came up: the sessions of backups end, if they are to.
+    /// Applies `on-marked-up shutdown-backup-sessions`.
     pub(super) fn end_backup_sessions(&self) {
         if !self.config.check.shutdown_backup_sessions || self.config.backup || !self.usable() {
             return;

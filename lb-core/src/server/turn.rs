@@ -1,4 +1,4 @@
-//! Changes of a server's state, and what follows from them: where requests go, what is told, who follows.
+//! Server state transitions and their effects on queued requests, logs and tracking servers.
 
 use super::{Operational, Server, ServerState, admin};
 use crate::check::{Announcer, Moved, Report};
@@ -6,19 +6,19 @@ use crate::clock;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 
-/// Why the operational state changes.
+/// Cause of an operational state change.
 #[derive(Clone, Copy, Debug)]
 pub enum Cause<'a> {
-    /// A check found it.
+    /// A check result.
     Check(&'a Report),
-    /// The reason in words, as `changed from CLI`.
+    /// A textual reason, such as `changed from CLI`.
     Reason(&'a str),
-    /// The turn has been told already, or another server is followed.
+    /// No reason to log: it has been logged already, or the change comes from a tracked server.
     Unsaid,
 }
 
 impl Server {
-    /// Sets the operational state by command; true when it changed.
+    /// Sets the operational state for a runtime API command. Returns whether it changed.
     pub fn set_operational(self: &Arc<Self>, state: Operational) -> bool {
         if let Some(probe) = &self.check {
             probe.set_health(|health| match state {
@@ -29,7 +29,7 @@ impl Server {
         self.turn(state, Cause::Reason("changed from CLI"))
     }
 
-    /// Sets the operational state; true when it changed. A server in maintenance stays as it is.
+    /// Sets the operational state and returns whether it changed. Has no effect during maintenance.
     pub fn turn(self: &Arc<Self>, to: Operational, cause: Cause<'_>) -> bool {
         let turning = self.turning();
         let from = self.state();
@@ -60,7 +60,7 @@ impl Server {
         true
     }
 
-    /// Takes the administrative state that operators or its agent want; true when it had another.
+    /// Sets the administrative state requested by an operator or agent. Returns whether it changed.
     pub fn administer(self: &Arc<Self>, state: ServerState) -> bool {
         use admin::{FORCED_DRAIN, FORCED_MAINT};
         let (set, clear) = match state {
@@ -71,13 +71,14 @@ impl Server {
         self.set_admin(set, clear)
     }
 
-    /// Sets and clears bits of [`admin`]; true when that changed anything. Leaving the last maintenance makes a server
-    /// run again unless its checks forbid it.
+    /// Sets and clears [`admin`] bits and returns whether any changed. A server that leaves
+    /// maintenance comes up unless its checks consider it down.
     pub fn set_admin(self: &Arc<Self>, set: u8, clear: u8) -> bool {
         self.set_admin_for(set, clear, "")
     }
 
-    /// As [`Server::set_admin`]; `cause` is said of a maintenance that begins: `" (DNS NX status)"`.
+    /// Like [`Server::set_admin`], with a `cause` to log on entering maintenance, such as
+    /// `" (DNS NX status)"`.
     pub(crate) fn set_admin_for(self: &Arc<Self>, set: u8, clear: u8, cause: &str) -> bool {
         let turning = self.turning();
         let from = self.admin.load(Relaxed);
@@ -87,7 +88,7 @@ impl Server {
         }
         self.change_admin(from, to, cause);
         drop(turning);
-        // Servers that follow inherit maintenance and drain.
+        // Tracking servers inherit maintenance and drain.
         let inherit = |bits: u8, inherited: u8| if to & bits != 0 { (inherited, 0) } else { (0, inherited) };
         let (set_maint, clear_maint) = inherit(admin::MAINT, admin::INHERITED_MAINT);
         let (set_drain, clear_drain) = inherit(admin::DRAIN, admin::INHERITED_DRAIN);
@@ -198,12 +199,12 @@ impl Server {
         }
     }
 
-    /// The host name as lines about it have it: `('a.test') `.
+    /// Formats the host name for log messages, as in `('a.test') `.
     fn named(&self) -> String {
         format!("('{}') ", self.hostname().as_deref().map_or("", String::as_str))
     }
 
-    /// The state that a server comes up with.
+    /// Maps running to starting if the server has `slowstart`.
     fn started(&self, to: Operational) -> Operational {
         match to {
             Operational::Running if self.config.slowstart.is_some() => Operational::Starting,
@@ -211,7 +212,8 @@ impl Server {
         }
     }
 
-    /// Takes the state and lets waiting requests follow; gives how many did.
+    /// Stores the new state and updates queues and sessions. Returns the number of requests
+    /// dequeued.
     fn become_state(self: &Arc<Self>, from: Operational, to: Operational) -> u32 {
         if from == Operational::Stopped && to != Operational::Stopped {
             self.downtime.fetch_add(clock::since(&self.changed), Relaxed);
@@ -228,8 +230,8 @@ impl Server {
         requests
     }
 
-    /// The state has changed: requests that wait choose anew, or come. Gives how many. Those that wait for a server which
-    /// drains are of clients that it keeps.
+    /// Serves or redistributes queued requests after a state change, and returns their number. A
+    /// draining server keeps its queue, which holds persistent clients.
     fn moved(self: &Arc<Self>) -> u32 {
         self.changed.store(clock::millis(), Relaxed);
         self.farm.changed();
@@ -247,7 +249,7 @@ impl Server {
         }
     }
 
-    /// The checks start from where they do at the start of the process.
+    /// Resumes health checks, with the counter reset to its initial state.
     fn resume_checks(&self) {
         if let Some(probe) = &self.check {
             probe.paused.store(false, Relaxed);
@@ -255,22 +257,22 @@ impl Server {
         self.assume();
     }
 
-    /// The server whose state it follows (`track`).
+    /// Returns the server whose state this one tracks (`track`).
     pub fn tracked(&self) -> Option<Arc<Self>> {
         self.tracked.load_full()
     }
 
-    /// Says whose state it follows.
+    /// Sets the server whose state this one tracks.
     pub(crate) fn set_tracked(&self, tracked: Option<Arc<Self>>) {
         self.tracked.store(tracked);
     }
 
-    /// Says who follows it.
+    /// Replaces the list of servers that track this one.
     pub(crate) fn set_trackers(&self, trackers: Vec<Weak<Self>>) {
         self.trackers.store(Arc::new(trackers));
     }
 
-    /// Has another server follow this one.
+    /// Adds a server that tracks this one.
     pub(crate) fn add_tracker(&self, tracker: &Arc<Self>) {
         self.trackers.rcu(|known| {
             let mut all = Vec::clone(known);
@@ -279,7 +281,7 @@ impl Server {
         });
     }
 
-    /// A follows it no longer.
+    /// Removes a server that no longer tracks this one.
     pub(crate) fn remove_tracker(&self, tracker: &Self) {
         self.trackers.rcu(|known| {
             let mut all = Vec::clone(known);
@@ -288,12 +290,12 @@ impl Server {
         });
     }
 
-    /// The latest first, as in HAProxy.
+    /// Returns the tracking servers, most recently added first, as in HAProxy.
     fn followers(&self) -> Vec<Arc<Self>> {
         self.trackers.load().iter().rev().filter_map(Weak::upgrade).collect()
     }
 
-    /// A change at a time.
+    /// Takes the lock that serialises state changes.
     fn turning(&self) -> MutexGuard<'_, ()> {
         self.turning.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,8 +1,9 @@
-//! Dates in cookies: 30 bits of seconds since 1970 in steps of 4, as five base64 digits, the highest first.
+//! Cookie timestamps: 30 bits counting 4-second units since 1970, as five base64 digits, most
+//! significant first.
 
 const DIGITS: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
-/// A date of cookies as seconds; 0 for none.
+/// Decodes a timestamp to seconds since 1970, or 0 if it is invalid.
 pub(super) fn read(text: &[u8]) -> u64 {
     let Some(digits) = text.get(..5) else { return 0 };
     let number = digits.iter().try_fold(0u64, |number, digit| {
@@ -12,7 +13,7 @@ pub(super) fn read(text: &[u8]) -> u64 {
     number.map_or(0, |number| number << 2)
 }
 
-/// Appends a date, rounded up to the next step.
+/// Appends a timestamp, rounded up to a multiple of 4 seconds.
 pub(super) fn write(seconds: u64, out: &mut Vec<u8>) {
     let number = (seconds + 3) >> 2;
     out.extend((0..5).rev().map(|digit| DIGITS[(number >> (6 * digit) & 63) as usize]));

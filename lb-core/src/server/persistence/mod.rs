@@ -1,6 +1,7 @@
-//! The persistence cookie: which server a client belongs to (manual 4.2 "cookie").
+//! Cookie-based persistence (manual 4.2 "cookie").
 //!
-//! Pure: [`from_request`] reads and edits a request, [`on_response`] a response; the time is an argument.
+//! [`from_request`] reads and edits a request, and [`on_response`] a response. Neither performs
+//! I/O; the current time is an argument.
 
 mod date;
 mod request;
@@ -14,17 +15,18 @@ pub(crate) use value::KEY;
 use super::Server;
 use std::sync::Arc;
 
-/// What a request said, to be kept until its response.
+/// Persistence data from a request's cookie, kept until the response.
 #[derive(Clone, Debug)]
 pub struct Found {
-    /// The server that the cookie names, if it may be used.
+    /// The server that the cookie names, if it is usable.
     pub server: Option<Arc<Server>>,
-    /// For the logs (`%CC` in `%tsc`): `N` none, `I` invalid, `D` its server is down, `V` valid, `E` expired, `O` too
-    /// old, `U` unused since the server was decided otherwise, `-` the proxy only reads the cookie.
+    /// Request cookie flag in `%tsc`: `N` none, `I` invalid, `D` server down, `V` valid, `E`
+    /// expired, `O` too old, `U` unused because the server was chosen otherwise, `-` the proxy only
+    /// reads the cookie.
     pub flag: u8,
-    /// When the client was last seen, in seconds since 1970 in steps of 4; 0: the cookie does not say.
+    /// Last-seen time in seconds since 1970, with a resolution of 4; 0 if the cookie has none.
     pub last: u64,
-    /// When it was first seen, likewise.
+    /// First-seen time in seconds since 1970, with a resolution of 4; 0 if the cookie has none.
     pub first: u64,
 }
 

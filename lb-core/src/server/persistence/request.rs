@@ -1,4 +1,4 @@
-//! Reading the cookie of a request, and hiding it from the server.
+//! Reads the persistence cookie from a request and hides it from the server.
 
 use super::{DATE_DELIMITER, Found, PREFIX_DELIMITER, date, value};
 use crate::http::{HeaderId, HeaderKey, Request};
@@ -8,12 +8,14 @@ use std::sync::{Arc, LazyLock};
 
 static COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cookie"));
 
-/// Cookies may be dated this far in the future, in seconds, before they count as too old.
+/// Maximum time in seconds that a cookie may be dated in the future before it counts as expired.
 const TOLERANCE: u64 = 86400;
 
-/// Finds the server that a request's cookie names, and takes the cookie, or its prefix, out of the request where the
-/// mode says so. `decided`: the server is chosen already (`use-server`) or persistence is to be ignored
-/// (`ignore-persist`). `even_down`: a server that is down will do (`option persist`). `now` in seconds since 1970.
+/// Finds the server named by a request's cookie, and removes the cookie or its prefix if the mode
+/// requires it.
+///
+/// `decided` means that `use-server` has chosen the server or `ignore-persist` applies. `even_down`
+/// accepts a server that is down (`option persist`). `now` is in seconds since 1970.
 pub fn from_request(
     cookie: &Cookie,
     servers: &[Arc<Server>],
@@ -28,7 +30,7 @@ pub fn from_request(
         found.flag = b'-';
     }
     let name = cookie.name.as_bytes();
-    // Most requests that have any cookies have ours; those without any shall cost nothing.
+    // Fast path: skip parsing unless a `Cookie` header contains the cookie's name.
     if !request.headers.values_of(HeaderId::Cookie).any(|value| memchr::memmem::find(value, name).is_some()) {
         return found;
     }
@@ -57,7 +59,8 @@ pub fn from_request(
     found
 }
 
-/// The part of a cookie's value that names the server; empty when it is too old. Notes its dates.
+/// Returns the server identifier from a cookie value, or an empty slice if the cookie has expired.
+/// Stores its dates in `found`.
 fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'a [u8] {
     if cookie.mode == Some(CookieMode::Prefix) {
         return value.split(|byte| *byte == PREFIX_DELIMITER).next().unwrap_or_default();
@@ -65,7 +68,7 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     let mut parts = value.splitn(3, |byte| *byte == DATE_DELIMITER);
     let own = parts.next().unwrap_or_default();
     found.last = parts.next().map_or(0, |_| {
-        // A date need not end at the next bar.
+        // The date has a fixed width and need not end at the next delimiter.
         value.get(own.len() + 1..).map_or(0, date::read)
     });
     found.first = parts.next().map_or(0, date::read);
@@ -83,7 +86,7 @@ fn read<'a>(cookie: &Cookie, value: &'a [u8], found: &mut Found, now: u64) -> &'
     &[]
 }
 
-/// Looks for the first server of that cookie value that may be used.
+/// Finds the first usable server whose cookie value is `own`.
 fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, even_down: bool) {
     let usable = !own.is_empty() && !decided;
     for server in servers.iter().filter(|_| usable) {
@@ -102,16 +105,16 @@ fn find(own: &[u8], servers: &[Arc<Server>], found: &mut Found, decided: bool, e
     }
 }
 
-/// What remains of a cookie.
+/// The part of a cookie that is forwarded to the server.
 enum Kept {
     All,
-    /// The value from there on.
+    /// The value from this offset on.
     From(usize),
     Nothing,
 }
 
-/// Offers the value of each cookie of that name in a `Cookie` header to `decide`; the new header, if it changes.
-/// The header is empty when nothing but attributes (`$Path`) remains.
+/// Edits each cookie called `name` in a `Cookie` header as `decide` directs. Returns the new header
+/// if it changed; it is empty if only attributes (`$Path`) remain.
 fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Kept) -> Option<Vec<u8>> {
     let mut out = Vec::new();
     let (mut changed, mut gap, mut anything) = (false, false, false);
@@ -152,7 +155,7 @@ fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Kept) -> Op
                     Some(value) => {
                         let start = part.len() - part.trim_ascii_start().len();
                         let plain = [before, b"=", value].concat();
-                        // Blanks around the equal sign go away.
+                        // Whitespace around the equals sign is removed.
                         changed |= part.trim_ascii() != plain;
                         if !gap {
                             out.extend_from_slice(&part[..start]);
@@ -178,7 +181,7 @@ fn edit(header: &[u8], name: &[u8], mut decide: impl FnMut(&[u8]) -> Kept) -> Op
     changed.then_some(out)
 }
 
-/// Where a cookie ends: at a semicolon or comma outside quotes.
+/// Returns the end of the first cookie: a semicolon or comma outside quotes.
 fn value_end(text: &[u8]) -> usize {
     let (mut quoted, mut escaped) = (false, false);
     for (at, byte) in text.iter().enumerate() {

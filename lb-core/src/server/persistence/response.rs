@@ -1,4 +1,4 @@
-//! Putting the cookie into a response.
+//! Inserts or rewrites the persistence cookie in a response.
 
 use super::{DATE_DELIMITER, Found, PREFIX_DELIMITER, date, value};
 use crate::http::header::list_elements;
@@ -10,12 +10,12 @@ use std::sync::LazyLock;
 static SET_COOKIE: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"set-cookie"));
 static CACHE_CONTROL: LazyLock<HeaderKey> = LazyLock::new(|| HeaderKey::new(b"cache-control"));
 
-/// Handles the cookie that `server` sets itself, and adds ours where the client does not have it. `direct`: the
-/// server is the one that the cookie named, or that `use-server` demanded. `now` in seconds since 1970. Not to be
-/// called where persistence is ignored (`ignore-persist`).
+/// Processes the cookie that `server` sets, and inserts the persistence cookie if the client lacks
+/// it. `direct` means that the server was chosen by the cookie or by `use-server`. `now` is in
+/// seconds since 1970. Must not be called under `ignore-persist`.
 ///
-/// Gives the flag for the logs: `N` nothing, `P` the server's cookie passed, `D` it was deleted, `I` ours inserted,
-/// `U` ours updated, `R` the server's rewritten, `-` the proxy only reads the cookie.
+/// Returns the log flag: `N` no cookie, `P` server's cookie passed, `D` deleted, `I` inserted, `U`
+/// updated, `R` rewritten, `-` the proxy only reads the cookie.
 pub fn on_response(
     cookie: &Cookie,
     found: &Found,
@@ -39,19 +39,20 @@ pub fn on_response(
     let value = set_cookie(cookie, found, server, now);
     response.headers.append_key(&SET_COOKIE, &value);
     if cookie.nocache && is_cacheable(method, response) {
-        // Caches of HTTP/1.0 keep cookies too.
+        // HTTP/1.0 caches store cookies too.
         response.headers.append_key(&CACHE_CONTROL, b"private");
     }
     if direct && value::of(server).is_some() { b'U' } else { b'I' }
 }
 
-/// The date in the client's cookie must be set, brought up to date, or removed.
+/// Returns whether the dates in the client's cookie must be added, updated or removed.
 fn needs_refresh(cookie: &Cookie, found: &Found, now: u64) -> bool {
     let dated = cookie.maxidle.is_some() || found.last > 0;
     (dated && found.last < now) || cookie.maxlife.is_some() != (found.first > 0)
 }
 
-/// The cookie of our name that the server sets is deleted, rewritten, prefixed or passed, by the mode.
+/// Deletes, rewrites, prefixes or passes the persistence cookie set by the server, depending on the
+/// mode.
 fn treat_servers_own(cookie: &Cookie, server: &Server, direct: bool, response: &mut Response) -> u8 {
     let name = cookie.name.as_bytes();
     let mut flag = b'N';
@@ -95,7 +96,8 @@ fn treat_servers_own(cookie: &Cookie, server: &Server, direct: bool, response: &
     flag
 }
 
-/// The value of our `Set-Cookie` header; for a server without a cookie it removes the client's.
+/// Builds the `Set-Cookie` value. For a server without a cookie value, it expires the client's
+/// cookie.
 fn set_cookie(cookie: &Cookie, found: &Found, server: &Server, now: u64) -> Vec<u8> {
     let mut out = cookie.name.as_bytes().to_vec();
     out.push(b'=');
@@ -130,7 +132,7 @@ fn set_cookie(cookie: &Cookie, found: &Found, server: &Server, now: u64) -> Vec<
     out
 }
 
-/// A cache might keep the response, by what method, status and headers say.
+/// Returns whether the method, status and headers allow a cache to store the response.
 fn is_cacheable(method: Method, response: &Response) -> bool {
     const STATUSES: [u16; 11] = [200, 203, 204, 206, 300, 301, 404, 405, 410, 414, 501];
     if !matches!(method, Method::Get | Method::Head | Method::Options | Method::Trace)

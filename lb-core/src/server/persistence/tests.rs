@@ -51,9 +51,10 @@ fn servers() -> Vec<Arc<Server>> {
     })
 }
 
-/// Exchanges recorded from haproxy 2.6.12: servers s1 (c1), s2 (c2, disabled), s3 (c3, weight 0). Each line has the
-/// backend's name, its lines, method, path, headers (`x-set`, `x-cc` and the like become headers of the response), the
-/// time, the server, the first `Cookie` header that it saw, `Set-Cookie` and `Cache-Control` in the response, and %tsc.
+/// Replays exchanges recorded from HAProxy 2.6.12 with servers s1 (c1), s2 (c2, disabled) and s3
+/// (c3, weight 0). Columns: configuration, method, status, headers (those prefixed `x-` go into the
+/// response), time, selected server, first `Cookie` header forwarded, the response's `Set-Cookie`
+/// and `Cache-Control`, and `%tsc`.
 #[test]
 fn cookies_are_handled_as_haproxy_does() {
     let mut wrong = Vec::new();

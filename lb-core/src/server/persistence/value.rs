@@ -1,14 +1,15 @@
-//! The value by which a cookie names a server: what its line says, or one made of its address (manual 4.2 "dynamic-cookie-key").
+//! A server's cookie value: configured with `cookie`, or derived from its address (manual 4.2
+//! "dynamic-cookie-key").
 
 use crate::server::{Server, ServerAddress};
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
 use xxhash_rust::xxh64::xxh64;
 
-/// The word of a line that holds the key of such values.
+/// Keyword under which a `server` line stores the key for dynamic cookies.
 pub(crate) const KEY: &str = "dynamic-cookie-key";
 
-/// The value of a server; none: cookies name it not.
+/// Returns a server's cookie value, if it has one.
 pub(super) fn of(server: &Server) -> Option<Cow<'_, [u8]>> {
     if let Some(value) = &server.config.cookie {
         return Some(value.as_bytes().into());
@@ -20,7 +21,8 @@ pub(super) fn of(server: &Server) -> Option<Cow<'_, [u8]>> {
     }
 }
 
-/// HAProxy's value for that address, so that both send a client to the same server.
+/// Computes a dynamic cookie value exactly as HAProxy does, so that both send a client to the same
+/// server.
 fn dynamic(key: &str, address: SocketAddr) -> String {
     let mut bytes = key.as_bytes().to_vec();
     match address.ip() {
