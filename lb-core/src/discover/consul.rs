@@ -1,5 +1,5 @@
-//! Servers from Consul: those instances of a service whose checks pass, by queries that wait for a change
-//! (its HTTP API, "List Service Instances for Service" and "Blocking Queries").
+//! Consul discovery: follows the passing instances of a service with blocking queries (Consul HTTP
+//! API, "List Service Instances for Service" and "Blocking Queries").
 
 use super::{Discovery, Found, MAX_RESPONSE, plain};
 use crate::http_client::{self, Request};
@@ -9,7 +9,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 use tokio::task::JoinSet;
 
-/// How long Consul may wait for a change before it answers, in seconds. It adds a sixteenth.
+/// Maximum wait of a blocking query, in seconds. Consul adds up to 1/16 as jitter.
 const WAIT: u32 = 20;
 /// Time allowed for resolving all host names of one response.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -17,11 +17,11 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_LOOKUPS: usize = 256;
 const MAX_WEIGHT: u64 = 256;
 
-/// A service that is followed.
+/// State of the watch on one Consul service.
 pub(super) struct Service {
     url: String,
     token: Option<String>,
-    /// Where its last answer was in Consul's history; 0: the next one comes at once.
+    /// `X-Consul-Index` of the last response; 0 makes the next query return immediately.
     index: u64,
     /// The last known address of each host name in the current response.
     hosts: HashMap<String, IpAddr>,
@@ -48,10 +48,10 @@ struct Node {
 struct Entry {
     #[serde(rename = "ID")]
     id: String,
-    /// Empty: the node's.
+    /// Empty if the instance uses the node's address.
     #[serde(default)]
     address: String,
-    /// Absent for a service that is registered without one.
+    /// Zero for a service registered without a port.
     #[serde(default)]
     port: u16,
     weights: Option<Weights>,
@@ -69,10 +69,10 @@ impl Service {
         Self { url, token: token.map(str::to_owned), index: 0, hosts: HashMap::new(), complete: Vec::new() }
     }
 
-    /// What Consul has, once it has something else or 20 seconds are over.
+    /// Returns the service's instances once they change, or after 20 seconds.
     ///
     /// # Errors
-    /// Why there is no answer, or none that can be used.
+    /// Fails if the request fails or the response is unusable.
     pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
         let url = match self.index {
             0 => self.url.clone(),
@@ -95,7 +95,7 @@ impl Service {
         self.resolve(&instances).await;
         let (mut found, mut warning) = servers(&instances, &self.hosts);
         if is_filtered {
-            // A hidden instance has not gone away.
+            // Keep the instances that ACLs hide: they have not been deregistered.
             let visible: HashSet<String> = found.iter().map(|one| one.name.clone()).collect();
             self.complete.retain(|one| !visible.contains(&one.name));
             let room = discovery.line.max.saturating_sub(found.len());
@@ -106,7 +106,7 @@ impl Service {
         }
         discovery.warn_once(warning);
         let index = answer.header("x-consul-index").and_then(|text| text.parse().ok()).unwrap_or(0);
-        // One that goes back is of another history.
+        // An index that goes backwards means that Consul's state was reset, so start over.
         self.index = if index < before { 0 } else { index };
         Ok(found)
     }

@@ -1,5 +1,5 @@
-//! Servers from Docker: containers that run and have a label (Docker's HTTP interface, "List containers"). It is asked every
-//! other second, on its socket.
+//! Docker discovery: polls the Docker socket every two seconds for running containers with a label
+//! (Docker Engine API, "List containers").
 
 use super::{Discovery, Found, MAX_RESPONSE, plain};
 use crate::http_client::{Request, encode_query};
@@ -9,10 +9,9 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// Between two questions.
 const PAUSE: Duration = Duration::from_secs(2);
 
-/// Containers that are followed.
+/// Polling state for one `discover docker` directive.
 pub(super) struct Containers {
     line: Docker,
     url: String,
@@ -49,10 +48,10 @@ impl Containers {
         Self { line: line.clone(), url, last: None }
     }
 
-    /// What runs, once it is something else.
+    /// Polls until the set of running containers changes, and returns it.
     ///
     /// # Errors
-    /// Why there is no answer, or none that can be used.
+    /// Fails if a request fails or the response is unusable.
     pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
         loop {
             let socket = &*self.line.socket;

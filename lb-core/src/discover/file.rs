@@ -1,4 +1,4 @@
-//! Servers from a file: a line for each, `NAME IP:PORT [weight N]`. It is read again when it has changed.
+//! File discovery: one `NAME IP:PORT [weight N]` line per server. The file is polled for changes.
 
 use super::Found;
 use crate::privileged;
@@ -6,10 +6,9 @@ use std::collections::HashSet;
 use std::time::Duration;
 use xxhash_rust::xxh3::xxh3_128;
 
-/// How often the file is looked at.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// A file that is watched.
+/// Polling state for one server list file.
 pub(super) struct Watched {
     path: String,
     /// Hash of the content that was read last.
@@ -21,10 +20,10 @@ impl Watched {
         Self { path: path.to_owned(), digest: None }
     }
 
-    /// What it says, once it says something else.
+    /// Polls until the file's content changes, and returns its servers.
     ///
     /// # Errors
-    /// The file cannot be read, or what is wrong in it.
+    /// Fails if the file cannot be read or is invalid.
     pub(super) async fn next(&mut self) -> Result<Vec<Found>, String> {
         loop {
             let previous = self.digest.take();
@@ -50,8 +49,10 @@ fn decode(content: &[u8]) -> Result<String, String> {
     Ok(String::from_utf8_lossy(content).replace("\r\n", "\n").replace('\r', "\n"))
 }
 
+/// Parses a server list.
+///
 /// # Errors
-/// The first line that cannot be understood. Nothing of such a file counts: it may be half written.
+/// Reports the first invalid line. The whole file is rejected, because it may be half written.
 fn read(text: &str) -> Result<Vec<Found>, String> {
     let mut names = HashSet::new();
     let mut all = Vec::new();

@@ -1,5 +1,5 @@
-//! Servers from Kubernetes: the ready endpoints of a service, by its EndpointSlices, which are listed once and then watched
-//! (its API concepts, "Efficient detection of changes").
+//! Kubernetes discovery: lists and then watches a service's EndpointSlices for ready endpoints
+//! (Kubernetes API concepts, "Efficient detection of changes").
 
 use super::{Discovery, Found, MAX_RESPONSE, plain};
 use crate::http_client::{Lines, Request, encode_query};
@@ -13,21 +13,22 @@ use tokio::time::{Instant, sleep_until, timeout};
 
 /// Duration of one watch in seconds. The next one resumes at the last resource version.
 const WATCH_SECONDS: u64 = 30;
-/// A watch that is silent for longer than its duration belongs to a dead server.
+/// A watch that stays silent for longer than its duration indicates a dead API server.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(WATCH_SECONDS + 10);
 /// Initial and maximum interval between the starts of watches that end early.
 const BACK_OFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(10));
-/// Events are applied together until the stream pauses this long, or the batch is that old.
+/// A batch of events ends after a pause of the first duration, or on reaching the age of the
+/// second.
 const BATCH: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(500));
 /// EndpointSlices per page of a list.
 const PAGE_SIZE: usize = 100;
 const MAX_SLICES: usize = 10_000;
 
-/// A service that is followed.
+/// State of the watch on one Kubernetes service.
 pub(super) struct Slices {
     line: Kubernetes,
     url: String,
-    /// Where the cluster's history was when it was last heard; none: all is listed anew.
+    /// Last resource version received; `None` forces a full list.
     version: Option<String>,
     slices: BTreeMap<String, Slice>,
     watch: Option<Lines>,
@@ -71,7 +72,7 @@ struct Endpoint {
 
 #[derive(Deserialize, Default)]
 struct Conditions {
-    /// Unknown counts as ready.
+    /// An absent value counts as ready.
     ready: Option<bool>,
 }
 
@@ -112,10 +113,10 @@ impl Slices {
         }
     }
 
-    /// What is ready, after each change.
+    /// Waits for the next change and returns the ready endpoints.
     ///
     /// # Errors
-    /// Why there is no answer, or none that can be used.
+    /// Fails if a request fails or the response is unusable.
     pub(super) async fn next(&mut self, discovery: &Discovery) -> Result<Vec<Found>, String> {
         if let Err(why) = self.await_change(discovery).await {
             // Events may have been missed, so the next call lists again.
@@ -236,7 +237,8 @@ fn headers(token: &Option<String>) -> Vec<(&'static str, &str)> {
     token.iter().map(|token| ("Authorization", token.as_str())).collect()
 }
 
-/// The ready endpoints: one that has addresses of both kinds counts once, with that of IPv4.
+/// Converts the ready endpoints to servers. A dual-stack endpoint appears once, with its IPv4
+/// address.
 fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Result<Vec<Found>, String> {
     let (mut all, mut port_names) = (BTreeMap::new(), BTreeSet::new());
     for slice in slices {
@@ -249,7 +251,7 @@ fn found<'a>(slices: impl Iterator<Item = &'a Slice>, port: Option<&str>) -> Res
         port_names.extend(ports.clone().map(|known| plain(known.name.as_deref().unwrap_or_default())));
         let Some(port) = ports.find_map(|known| known.port) else { continue };
         for endpoint in slice.endpoints.iter().flatten().filter(|one| one.conditions.ready != Some(false)) {
-            // All addresses of an endpoint lead to the same place.
+            // An endpoint's addresses are interchangeable, so use the first.
             let Some(ip) = endpoint.addresses.first().and_then(|address| address.parse::<IpAddr>().ok())
             else {
                 continue;

@@ -1,5 +1,5 @@
-//! Servers that a directory knows (`discover`): what of them is in the backend, and what has to change when the directory
-//! says something else. Pure, but for [`run`].
+//! Service discovery (`discover`): tracks the discovered servers of a backend and computes the
+//! changes needed to match the source. The I/O is driven by [`run`].
 
 mod consul;
 mod docker;
@@ -19,49 +19,50 @@ use std::sync::{Arc, Mutex, PoisonError};
 /// Limit on the size of a response or of a watch event, in bytes.
 const MAX_RESPONSE: usize = 64 << 20;
 
-/// A server as its directory has it.
+/// A server reported by a discovery source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Found {
-    /// The name, which nothing else in the directory has.
+    /// The server's name, unique within the source.
     pub name: String,
-    /// Where it is.
+    /// The server's IP address and port.
     pub address: SocketAddr,
-    /// The weight; none: what the `discover` line says.
+    /// The server's weight; `None` uses that of the `discover` directive.
     pub weight: Option<u32>,
 }
 
-/// What became of one.
+/// State of a discovered server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Place {
     /// The server is in the backend.
     Serving,
-    /// The directory has it no more: it gets nothing new, and is deleted when its last connection has ended.
+    /// Removed from the source. Receives no new traffic and is deleted once its last connection
+    /// closes.
     Leaving,
-    /// The backend cannot have it. It is tried again when the directory says something else of it.
+    /// Rejected by the backend. Retried when its entry in the source changes.
     Refused,
 }
 
-/// A change of the backend.
+/// A change to apply to the backend.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Step {
-    /// A new server.
+    /// Add a new server.
     Add(Found),
-    /// A server that was to leave stays.
+    /// Restore a server that was draining.
     Return(Found),
-    /// A server is elsewhere, or has another weight.
+    /// Change a server's address or weight.
     Alter(Found),
-    /// A server gets nothing new.
+    /// Stop sending new traffic to a server.
     Leave(String),
-    /// One that has left is deleted, if it can be.
+    /// Delete a drained server if it has no connections.
     Delete(String),
 }
 
-/// A `discover` line, and the servers that came of it. It outlives plans.
+/// A `discover` directive and the servers it has added. Survives reloads.
 #[derive(Debug)]
 pub struct Discovery {
-    /// The backend.
+    /// Name of the backend.
     pub(crate) backend: String,
-    /// What the file says.
+    /// The parsed `discover` directive.
     pub(crate) line: model::Discover,
     /// TLS configuration for an `https` URL.
     connector: ArcSwapOption<Connector>,
@@ -72,7 +73,7 @@ pub struct Discovery {
     known: Mutex<BTreeMap<String, (Found, Place)>>,
 }
 
-/// A name without what a server's may not have.
+/// Replaces characters that are invalid in a server name with `_`.
 fn plain(name: &str) -> String {
     let plain =
         |c: char| if c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':') { c } else { '_' };
@@ -80,7 +81,7 @@ fn plain(name: &str) -> String {
 }
 
 impl Discovery {
-    /// A line's. It goes on with the servers of the one whose place it takes.
+    /// Creates the state for a `discover` directive, inheriting the servers of `before`.
     pub(crate) fn new(
         backend: &str,
         line: &model::Discover,
@@ -98,7 +99,7 @@ impl Discovery {
         }
     }
 
-    /// Keeps the CA file that a reload has read, until [`Self::commit_connector`].
+    /// Stages the TLS configuration read by a reload, until [`Self::commit_connector`].
     pub(crate) fn stage_connector(&self, connector: Option<Arc<Connector>>) {
         self.staged_connector.store(connector);
     }
@@ -118,7 +119,8 @@ impl Discovery {
         *last = warning.unwrap_or_default();
     }
 
-    /// What has to change so that the backend has what is there now, at most `max`.
+    /// Returns the changes that make the backend match the discovered servers, limited to `max`
+    /// servers.
     pub(crate) fn steps(&self, there: &[Found]) -> Vec<Step> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let there: BTreeMap<&str, &Found> = there.iter().map(|found| (&*found.name, found)).collect();
@@ -133,7 +135,7 @@ impl Discovery {
                 Some(_) => {}
             }
         }
-        // Last those that go: where all are replaced, the backend is never empty.
+        // Removals come last, so that the backend is never empty when all servers are replaced.
         for (name, (_, place)) in known.iter().filter(|(name, _)| !there.contains_key(name.as_str())) {
             if *place == Place::Serving {
                 steps.push(Step::Leave(name.clone()));
@@ -143,14 +145,14 @@ impl Discovery {
         steps
     }
 
-    /// Servers that are still to be deleted.
+    /// Returns the pending deletions of draining servers.
     pub(crate) fn leaving(&self) -> Vec<Step> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         let leaving = known.iter().filter(|(_, (_, place))| *place == Place::Leaving);
         leaving.map(|(name, _)| Step::Delete(name.clone())).collect()
     }
 
-    /// A step was taken, or could not be.
+    /// Records whether a change was applied.
     pub(crate) fn note(&self, step: Step, done: bool) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         match (step, done) {
@@ -166,9 +168,9 @@ impl Discovery {
                 }
             }
             (Step::Delete(name), true) => drop(known.remove(&name)),
-            // The server has connections.
+            // The server still has connections.
             (Step::Delete(_), false) => {}
-            // Somebody has deleted it: it is new the next time.
+            // The server was deleted by other means; treat it as new next time.
             (
                 Step::Return(Found { name, .. }) | Step::Alter(Found { name, .. }) | Step::Leave(name),
                 false,
@@ -178,7 +180,7 @@ impl Discovery {
         }
     }
 
-    /// The servers that a new plan must have as well.
+    /// Returns the discovered servers that a new plan must include.
     pub(crate) fn present(&self) -> Vec<Found> {
         let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
         known.values().filter(|(_, place)| *place != Place::Refused).map(|(found, _)| found.clone()).collect()
@@ -199,7 +201,7 @@ mod tests {
         Discovery::new("b", &model::Discover { place, directory, max, words: Vec::new() }, None, None)
     }
 
-    /// Takes all steps; those whose name is in `refused` fail.
+    /// Applies all changes; those for servers named in `refused` fail.
     fn take(discovery: &Discovery, there: &[Found], refused: &[&str]) -> Vec<Step> {
         let steps = discovery.steps(there);
         for step in &steps {

@@ -1,4 +1,5 @@
-//! The task of a `discover` line: it asks the directory, and has the backend changed. Without an answer the servers stay.
+//! Runs one task per `discover` directive, which follows the source and updates the backend.
+//! Servers are kept while the source is unreachable.
 
 use super::consul::Service;
 use super::docker::Containers;
@@ -15,22 +16,22 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
-/// Takes steps in the plan that runs, as long as it has the line.
+/// Callback that applies changes to the running plan, if it still has the `discover` directive.
 pub(crate) type Maker = Rc<dyn Fn(&Arc<Discovery>, Vec<Step>)>;
 
-/// How long a directory that does not answer is left alone: at first, and at most.
+/// Initial and maximum delay before retrying a failed source.
 const AGAIN: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(15));
-/// The shortest time between two answers that count: changes that come in a row are made together.
+/// Minimum interval between updates, so that rapid changes are batched.
 const CALM: Duration = Duration::from_millis(200);
-/// How often it is looked whether the last connection to a server that leaves has ended.
+/// Interval between attempts to delete draining servers.
 const LEAVING: Duration = Duration::from_secs(1);
 
-/// The tasks of the plan that runs.
+/// The discovery tasks of the running plan.
 #[derive(Default)]
 pub(crate) struct Tasks(Vec<(Arc<Discovery>, JoinHandle<()>)>);
 
 impl Tasks {
-    /// Starts the tasks of new lines, and ends those of lines that are gone.
+    /// Starts tasks for new `discover` directives and aborts those of removed ones.
     pub(crate) fn serve(&mut self, lines: &[Arc<Discovery>], make: &Maker) {
         self.0.retain(|(known, task)| {
             let stays = lines.iter().any(|line| Arc::ptr_eq(line, known));
@@ -54,7 +55,7 @@ impl Drop for Tasks {
     }
 }
 
-/// Each source, by the name of its file.
+/// A discovery source, implemented in the module of the same name.
 enum Source {
     File(Watched),
     Consul(Service),
@@ -119,7 +120,7 @@ async fn follow(line: Arc<Discovery>, make: Maker) {
     }
 }
 
-/// The directory's next answer. Servers that leave are deleted meanwhile.
+/// Waits for the source's next update, meanwhile deleting drained servers.
 async fn answer(source: &mut Source, line: &Arc<Discovery>, make: &Maker) -> Result<Vec<Found>, String> {
     let mut next = pin!(source.next(line));
     loop {

@@ -1,4 +1,4 @@
-//! What an answer, or the lack of one, does to the servers that follow a name.
+//! Applies DNS results and failures to the servers that use a name.
 
 use super::Service;
 use super::kept::Kept;
@@ -9,16 +9,17 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A server that follows a name.
+/// A server whose address is resolved through DNS.
 #[derive(Clone, Debug)]
 pub(super) struct Follower {
     pub(super) backend: Arc<Backend>,
     pub(super) server: Arc<Server>,
-    /// The address that it has from its name's answers.
+    /// The address assigned to the server from DNS responses.
     pub(super) held: Option<IpAddr>,
-    /// The record of its service that it has.
+    /// The SRV record assigned to the server.
     seat: Seat,
-    /// The address came with that record, so that nobody asks for it.
+    /// Whether the address came from the SRV response's additional section, so that it needs no
+    /// query of its own.
     told: bool,
 }
 
@@ -33,12 +34,12 @@ impl Follower {
         }
     }
 
-    /// The follower is of that server.
+    /// Returns whether this entry refers to `server`.
     pub(super) fn is(&self, server: &Arc<Server>) -> bool {
         Arc::ptr_eq(&self.server, server)
     }
 
-    /// Takes the server out of use until its name has an address again.
+    /// Puts the server in maintenance until its name resolves again.
     pub(super) fn lose(&mut self, cause: &str) {
         self.held = None;
         let port = self.server.address().port();
@@ -46,13 +47,14 @@ impl Follower {
         self.server.set_address(ServerAddress::Unresolved(port));
     }
 
-    /// Takes an address over. `by` says who answered; true when it is a new one.
+    /// Sets the server's IP address and returns whether it changed. `by` names the source for the
+    /// log.
     fn take(&mut self, ip: IpAddr, by: &str) -> bool {
         let port = self.server.address().port();
         self.take_at(SocketAddr::new(ip, port), by)
     }
 
-    /// Takes an address and a port over.
+    /// Sets the server's address and port, and returns whether they changed.
     fn take_at(&mut self, address: SocketAddr, by: &str) -> bool {
         self.held = Some(address.ip());
         let before = self.server.address();
@@ -67,14 +69,15 @@ impl Follower {
     }
 }
 
-/// Gives each of the servers that follow a name one of its addresses. Who has one keeps it while the name has it; the
-/// others take turns. `by` says who answered; how many are new.
+/// Assigns a name's addresses to its servers and returns how many changed. A server keeps its
+/// address while the name still has it; the others are assigned round robin. `by` names the source
+/// for the log.
 pub(super) fn addresses(followers: &mut [Follower], kept: &mut Kept, by: &str) -> u64 {
     let mut moves = 0;
     for index in 0..followers.len() {
         let Some(one) = followers.get(index) else { break };
         let now = one.server.address().ip();
-        // Where a command has sent it, it stays until its name leads elsewhere.
+        // An address set through the runtime API is kept until the DNS-assigned address disappears.
         if now.is_some() && one.held.is_some_and(|held| kept.addresses().any(|ip| ip == held)) {
             continue;
         }
@@ -96,19 +99,19 @@ pub(super) fn addresses(followers: &mut [Follower], kept: &mut Kept, by: &str) -
     moves
 }
 
-/// A server whose target's name is to be followed from now on, or no longer.
+/// A change in which SRV target is resolved for a server.
 #[derive(Debug)]
 pub(super) enum Target {
-    /// The name is followed from now on.
+    /// Start resolving this target name.
     Begin(Follower, String),
-    /// The name is followed no longer.
+    /// Stop resolving this target name.
     End(Arc<Server>, String),
 }
 
-/// The source of an address that came with the record of a service.
+/// Source name logged for addresses from an SRV response's additional section.
 const TOLD: &str = "DNS additional record";
 
-/// Gives the server the address of its record, or has its name followed.
+/// Assigns the address included with an SRV record, or else starts resolving its target.
 fn locate(follower: &mut Follower, service: &Service, known: bool) -> Option<Target> {
     let server = Arc::clone(&follower.server);
     let told = place::told(service, server.address().ip(), |_| false, &server.config.resolve);
@@ -116,10 +119,10 @@ fn locate(follower: &mut Follower, service: &Service, known: bool) -> Option<Tar
     match told {
         Some(ip) => {
             follower.take_at(SocketAddr::new(ip, service.port), TOLD);
-            // The name was followed until now.
+            // Stop resolving the target if it was being resolved separately.
             (known && !before).then(|| Target::End(server, service.target.clone()))
         }
-        // The name is followed already.
+        // The target is already being resolved.
         None if known && !before => None,
         None => {
             if !known {
@@ -130,8 +133,8 @@ fn locate(follower: &mut Follower, service: &Service, known: bool) -> Option<Tar
     }
 }
 
-/// Places the records of a service on the servers that follow it; each backend has all of them. What is to become of
-/// the names of their targets is for the caller.
+/// Assigns SRV records to servers, independently for each backend. Returns the target names that
+/// the caller must start or stop resolving.
 pub(super) fn services(followers: &mut [Follower], records: &[Service]) -> Vec<Target> {
     let mut targets = Vec::new();
     let mut backends: Vec<Arc<Backend>> = Vec::new();
@@ -181,7 +184,7 @@ pub(super) fn services(followers: &mut [Follower], records: &[Service]) -> Vec<T
     targets
 }
 
-/// Takes a server's record away.
+/// Removes a server's SRV record and puts the server in maintenance.
 pub(super) fn leave(follower: &mut Follower, cause: &str) -> Option<Target> {
     let (target, _) = follower.seat.record.take()?;
     follower.seat.free = Some(Instant::now());
@@ -198,7 +201,7 @@ fn weigh(server: &Arc<Server>, service: &Service) {
     }
 }
 
-/// Gives a server another host name; true when it had another.
+/// Sets a server's host name and returns whether it changed.
 pub(super) fn rename(server: &Arc<Server>, name: Option<&str>) -> bool {
     if server.hostname().as_deref().map(String::as_str) == name {
         return false;
@@ -225,7 +228,7 @@ mod tests {
         addresses(followers, kept, "d")
     }
 
-    /// As with haproxy 3.2.
+    /// Matches the behaviour of HAProxy 3.2.
     #[test]
     fn a_command_counts_until_the_name_leads_elsewhere() {
         let text = "backend b\n server s a.test:80 resolvers dns init-addr none\nresolvers dns\n nameserver d 127.0.0.1:53\n";
@@ -240,8 +243,8 @@ mod tests {
         assert_eq!((answer(2), server.address().ip()), (1, Some(ip(2))));
     }
 
-    /// Backends whose servers follow one name, the answers that it gives in turn, and which address each server has after
-    /// each of them with haproxy 3.2: 0 for none.
+    /// Each case lists the backends, a series of responses, and every server's address after each
+    /// response in HAProxy 3.2 (0 for none).
     #[test]
     fn servers_of_one_name_are_spread_over_its_addresses() {
         type Answer = (&'static [u8], &'static [u8]);

@@ -1,29 +1,30 @@
-//! Records of the last answers: one that an answer does not mention stays for `hold obsolete`.
+//! Cache of a name's DNS records. A record missing from a response is kept for `hold obsolete`.
 //!
-//! Whoever wants an address gets the one after that which was given last, so that servers and rules that ask for the same
-//! name are spread over its addresses. Their order is HAProxy's: by a hash of the record, whatever the answer's order is.
+//! Addresses are handed out round robin, so that servers and rules that use the same name are
+//! spread over its addresses. As in HAProxy, records are ordered by their hash, regardless of their
+//! order in the response.
 
 use super::{Question, Record};
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 use xxhash_rust::xxh32::xxh32;
 
-/// Records in their order, with the time when they were last seen.
+/// A name's records, sorted by hash, each with the time it was last received.
 #[derive(Debug, Default)]
 pub(super) struct Kept {
     entries: Vec<(u32, Record, Instant)>,
-    /// The place of the address whose turn it is; none for the first.
+    /// Hash of the next address to hand out; `None` means the first.
     next: Option<u32>,
 }
 
-/// Most records of one name.
+/// Maximum number of records cached per name.
 const MOST: usize = 1024;
 
 impl Kept {
-    /// Takes an answer in.
+    /// Merges a response's records into the cache and drops obsolete ones.
     pub(super) fn update(&mut self, records: Vec<Record>, now: Instant, obsolete: Duration) {
         for record in records {
-            // A known one's weight may be another.
+            // Replace a known record too, because its weight may have changed.
             if let Some((_, known, seen)) = self.entries.iter_mut().find(|(_, known, _)| same(known, &record))
             {
                 (*known, *seen) = (record, now);
@@ -40,7 +41,7 @@ impl Kept {
         self.entries.iter().map(|(_, record, _)| record)
     }
 
-    /// The addresses, beginning with the one whose turn it is.
+    /// Iterates over the addresses, starting at the round-robin position.
     pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
         let next = self.next.map_or(0, |next| self.entries.partition_point(|(place, ..)| *place < next));
         let (before, after) = self.entries.split_at(next);
@@ -50,14 +51,14 @@ impl Kept {
         })
     }
 
-    /// Notes that this one was given: the one behind it is next.
+    /// Advances the round-robin position past `ip`.
     pub(super) fn gave(&mut self, ip: IpAddr) {
         let given = place(&Record::Address(ip));
         let behind = self.entries.partition_point(|(place, ..)| *place <= given);
         self.next = self.entries.get(behind).map(|(place, ..)| *place);
     }
 
-    /// The address whose turn it is.
+    /// Returns the next address in round-robin order.
     pub(super) fn next(&mut self) -> Option<IpAddr> {
         let ip = self.addresses().next()?;
         self.gave(ip);
@@ -65,7 +66,8 @@ impl Kept {
     }
 }
 
-/// Where a record stands among others: the hash of its address or host, as messages have them, with its type.
+/// Returns a record's sort key: the hash of its address or target in wire format, seeded with its
+/// type.
 fn place(record: &Record) -> u32 {
     match record {
         Record::Address(IpAddr::V4(ip)) => xxh32(&ip.octets(), Question::A as u32),
@@ -74,7 +76,7 @@ fn place(record: &Record) -> u32 {
     }
 }
 
-/// Where the records of a service that lead to this host stand.
+/// Returns the sort key of SRV records that have `host` as their target.
 pub(super) fn place_of_host(host: &str) -> u32 {
     let mut labels = Vec::with_capacity(host.len() + 1);
     for label in host.split('.') {
@@ -117,7 +119,7 @@ mod tests {
         assert_eq!(records(&kept), [address(3), address(4)]);
     }
 
-    /// Which address haproxy 3.2 gives to one rule after the other (`do-resolve`), and which host to which server.
+    /// The expected order of `do-resolve` addresses and SRV targets was recorded from HAProxy 3.2.
     #[test]
     fn records_take_turns() {
         let (now, second) = (Instant::now(), Duration::from_secs(1));
@@ -128,7 +130,8 @@ mod tests {
             ips.filter_map(|ip| ip.to_string().rsplit('.').next()?.parse().ok()).collect()
         };
         assert_eq!(given(&mut kept, 14), [6, 2, 12, 7, 1, 3, 5, 11, 4, 8, 10, 9, 6, 2]);
-        // Given of 1, 2 and 3 before, and then of others.
+        // Each case: addresses handed out from 1, 2 and 3; the next response; the addresses that
+        // follow.
         for (before, others, after) in [
             (2, &[1, 2, 3, 4, 5][..], [3, 5, 4]),
             (2, &[1, 2, 5], [2, 1, 5]),

@@ -1,23 +1,25 @@
-//! When a name is asked for, how often, and when to give up: one name's life, without sockets and clocks.
+//! State machine that schedules the queries, retries and timeouts for one name, without sockets or
+//! clocks.
 //!
-//! A resolution asks all name servers at once, up to `resolve_retries` times, `timeout retry` apart. The first valid
-//! answer ends it. Where all of them say that there is no address of the family that is preferred, the other family is
-//! asked for at once; where there is none either, the next try begins with the first again. `timeout resolve` after its
-//! end the next resolution begins.
+//! A resolution queries all name servers at once, up to `resolve_retries` times, `timeout retry`
+//! apart. The first valid response ends it. If no server has an address of the preferred family,
+//! the other family is queried immediately; if that fails too, the next try starts with the
+//! preferred family again. The next resolution starts `timeout resolve` after the previous one
+//! ends.
 
 use super::message::{Question, Reply};
 use super::{Families, Lookup, Record};
 use haproxy_cfg_parser::model::Resolvers;
 use std::time::{Duration, Instant};
 
-/// What is wanted of a name.
+/// The kind of records to resolve for a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(super) enum Wanted {
-    /// Addresses, of IPv4 first.
+    /// Addresses, preferring IPv4.
     Ipv4First,
-    /// Addresses, of IPv6 first.
+    /// Addresses, preferring IPv6.
     Ipv6First,
-    /// Where a service is.
+    /// SRV records.
     Service,
 }
 
@@ -43,7 +45,7 @@ impl Wanted {
     }
 }
 
-/// Why there is no answer.
+/// Reason why a resolution failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Failure {
     Nx,
@@ -52,20 +54,20 @@ pub(super) enum Failure {
     Other,
 }
 
-/// What is to be done.
+/// Action that the caller must perform next.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Step {
-    /// Nothing but waiting for [`Machine::due`] or an answer.
+    /// Wait for [`Machine::due`] or a response.
     Wait,
-    /// Ask this of all name servers, and say with [`Machine::asked`] how many were.
+    /// Send this query to all name servers, then pass their number to [`Machine::asked`].
     Ask(Question),
-    /// The resolution has ended with these records.
+    /// The resolution succeeded with these records.
     Found(Vec<Record>),
-    /// The resolution has ended without.
+    /// The resolution failed.
     Failed(Failure),
 }
 
-/// The times of a section.
+/// Retry count and intervals of a `resolvers` section.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timing {
     pub(super) tries: u32,
@@ -74,7 +76,7 @@ pub(super) struct Timing {
 }
 
 impl Timing {
-    /// The times of a section, at least a millisecond each, so that nothing is due again at once.
+    /// Reads the section's timing. Intervals are at least 1 ms, to prevent a busy loop.
     pub(super) fn new(config: &Resolvers) -> Self {
         let least = |time: Duration| time.max(Duration::from_millis(1));
         Self { tries: config.retries, interval: least(config.interval), retry: least(config.retry) }
@@ -83,7 +85,7 @@ impl Timing {
 
 #[derive(Clone, Copy, Debug)]
 enum State {
-    /// The next resolution begins then.
+    /// Idle until the next resolution starts.
     Resting {
         until: Instant,
     },
@@ -93,16 +95,16 @@ enum State {
 #[derive(Clone, Copy, Debug)]
 struct Asking {
     question: Question,
-    /// Tries left, this one included.
+    /// Tries left, including the current one.
     left: u32,
     since: Instant,
-    /// Name servers that have not answered.
+    /// Number of name servers that have not responded yet.
     open: usize,
-    /// What the last of those said that had nothing to give.
+    /// The most recent negative response to this query.
     heard: Option<Failure>,
 }
 
-/// A name's resolutions.
+/// Resolution state machine for one name.
 #[derive(Clone, Debug)]
 pub(super) struct Machine {
     families: Families,
@@ -112,7 +114,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// A name that is due at once.
+    /// Creates a state machine whose first resolution is due immediately.
     pub(super) fn new(wanted: Wanted, timing: Timing, now: Instant) -> Self {
         Self { families: Families::Both, wanted, timing, state: State::Resting { until: now } }
     }
@@ -122,7 +124,7 @@ impl Machine {
         Self { families, ..self }
     }
 
-    /// When [`Self::tick`] is to be called.
+    /// Returns when [`Self::tick`] must be called next.
     pub(super) fn due(&self) -> Instant {
         match &self.state {
             State::Resting { until } => *until,
@@ -130,12 +132,12 @@ impl Machine {
         }
     }
 
-    /// Nothing is under way.
+    /// Returns whether no resolution is in progress.
     pub(super) fn is_resting(&self) -> bool {
         matches!(self.state, State::Resting { .. })
     }
 
-    /// The question that is open.
+    /// Returns the outstanding query, if any.
     pub(super) fn open(&self) -> Option<Question> {
         match &self.state {
             State::Asking(asking) if asking.open > 0 => Some(asking.question),
@@ -143,14 +145,14 @@ impl Machine {
         }
     }
 
-    /// Begins a resolution now, unless one is under way.
+    /// Makes a resolution due now, unless one is in progress.
     pub(super) fn hurry(&mut self, now: Instant) {
         if let State::Resting { until } = &mut self.state {
             *until = (*until).min(now);
         }
     }
 
-    /// The time has come.
+    /// Starts, retries or fails the resolution if its timer has expired.
     pub(super) fn tick(&mut self, now: Instant) -> Step {
         if now < self.due() {
             return Step::Wait;
@@ -160,7 +162,8 @@ impl Machine {
                 self.ask(self.wanted.questions(self.families).0, self.timing.tries.max(1), now)
             }
             State::Asking(asking) if asking.left > 1 => {
-                // Where nobody answers there is no reason to think that of the other family they would.
+                // After a timeout, repeat the same query: a silent server would not answer for the
+                // other family either.
                 let first = self.wanted.questions(self.families).0;
                 let question = if asking.open == 0 { first } else { asking.question };
                 self.ask(question, asking.left - 1, now)
@@ -170,19 +173,20 @@ impl Machine {
     }
 
     fn ask(&mut self, question: Question, left: u32, now: Instant) -> Step {
-        // Until told otherwise one server was asked.
+        // Assume one name server until `asked` reports the actual number.
         self.state = State::Asking(Asking { question, left, since: now, open: 1, heard: None });
         Step::Ask(question)
     }
 
-    /// The question went to that many name servers. With none it is tried again when the time has come.
+    /// Records how many name servers received the query. If none did, it is retried after
+    /// `timeout retry`.
     pub(super) fn asked(&mut self, servers: usize) {
         if let State::Asking(asking) = &mut self.state {
             asking.open = servers;
         }
     }
 
-    /// A name server answered the open question.
+    /// Handles a name server's response to the outstanding query.
     pub(super) fn answered(&mut self, reply: Reply, now: Instant) -> Step {
         let (failure, other_family) = match reply {
             Reply::Records { records, .. } => {
@@ -203,7 +207,7 @@ impl Machine {
         let (question, left) = (asking.question, asking.left);
         match self.wanted.questions(self.families) {
             (first, Some(second)) if question == first && other_family => self.ask(second, left, now),
-            // The next try waits for its time, so that an angry server is not asked in a loop.
+            // Wait for the retry timer, so that a failing server is not queried in a tight loop.
             _ if left > 1 => Step::Wait,
             _ => self.fail(failure, now),
         }
@@ -300,8 +304,8 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes and when, between two ends there are at most tries questions of each family, an end
-        /// follows within the time for all tries, and no end comes without a question.
+        /// For any input sequence, a resolution sends at least one query and at most `tries` per
+        /// family, and ends within the time allowed for all tries.
         #[test]
         fn every_resolution_ends(inputs in inputs(), servers in 1..4usize) {
             let mut now = Instant::now();
@@ -338,7 +342,7 @@ mod tests {
                     }
                     Step::Found(_) | Step::Failed(_) => {
                         prop_assert!(asked > 0);
-                        // Each family's question may begin its try's time anew.
+                        // Each family's query may restart the retry timer.
                         prop_assert!(now - began <= 2 * TIMING.tries * TIMING.retry);
                         asked = 0;
                         prop_assert_eq!(machine.due(), now + TIMING.interval);

@@ -1,21 +1,21 @@
-//! Questions and answers as bytes (RFC 1035, 2782, 6891), written and read by hickory-proto.
+//! Encodes DNS queries and decodes responses (RFC 1035, 2782, 6891), using hickory-proto.
 
 use super::{Record, Service};
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, Name, RData, RecordType};
 use std::net::IpAddr;
 
-/// Most addresses of one host that an answer about services may tell.
+/// Maximum number of additional-section addresses accepted per SRV target.
 const MOST_ADDRESSES: usize = 16;
 
-/// What is asked about a name, with the numbers of its records' types.
+/// DNS query type. The discriminants are the record type numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Question {
-    /// The IPv4 addresses.
+    /// IPv4 addresses.
     A = 1,
-    /// The IPv6 addresses.
+    /// IPv6 addresses.
     Aaaa = 28,
-    /// Where the service is.
+    /// Service locations.
     Srv = 33,
 }
 
@@ -29,38 +29,39 @@ impl Question {
     }
 }
 
-/// What an answer comes to.
+/// Classification of a DNS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Records of the kind that was asked for; `aliased`: of another name that the name stands for.
+    /// Records of the queried type, possibly reached through a CNAME.
     Records {
-        /// The records, at least one.
+        /// The matching records; never empty.
         records: Vec<Record>,
-        /// A CNAME led to them.
+        /// Whether the records were reached through a CNAME.
         aliased: bool,
     },
-    /// No record of that kind.
+    /// No record of the queried type.
     Empty,
-    /// Aliases that lead to no record.
+    /// A CNAME chain that leads to no record.
     DeadAlias,
-    /// There is no such name.
+    /// The name does not exist (NXDOMAIN).
     Nx,
-    /// The server refuses to answer.
+    /// The server refused the query (REFUSED).
     Refused,
-    /// The question failed in another way.
+    /// Any other error code.
     Other,
-    /// More than fits.
+    /// The response was truncated.
     Truncated,
-    /// Not what was asked, or no message at all.
+    /// Malformed, or not a response to the query.
     Invalid,
 }
 
-/// A name as it is written in questions and compared: lower case, without the dot at its end.
+/// Normalises a name for queries and comparisons: lower case, without a trailing dot.
 pub(super) fn canonical(name: &str) -> String {
     name.trim_end_matches('.').to_ascii_lowercase()
 }
 
-/// The bytes of a question; none for what is no host name. `payload`: the largest answer that is welcome.
+/// Encodes a query, or returns `None` if `name` is invalid. `payload` is the advertised EDNS
+/// response size.
 pub(super) fn query(id: u16, name: &str, question: Question, payload: u16) -> Option<Vec<u8>> {
     let name = Name::from_ascii(format!("{}.", canonical(name))).ok()?;
     let mut message = Message::new(id, MessageType::Query, OpCode::Query);
@@ -72,14 +73,14 @@ pub(super) fn query(id: u16, name: &str, question: Question, payload: u16) -> Op
     message.to_vec().ok()
 }
 
-/// The id of a message; none if it is too short to have one.
+/// Returns a message's id, or `None` if the message is too short.
 pub(super) fn id(bytes: &[u8]) -> Option<u16> {
     bytes.first_chunk().map(|id| u16::from_be_bytes(*id))
 }
 
-/// What an answer to a question about a name says.
+/// Decodes and classifies the response to a query for `name`.
 pub(super) fn reply(bytes: &[u8], name: &str, question: Question) -> Reply {
-    // The header alone tells of truncation: what was cut may not parse.
+    // Check the header for truncation first, because a truncated message may not parse.
     if bytes.get(2).is_some_and(|flags| flags & 0x82 == 0x82) {
         return Reply::Truncated;
     }
@@ -99,7 +100,7 @@ pub(super) fn reply(bytes: &[u8], name: &str, question: Question) -> Reply {
 }
 
 fn records(message: &Message, name: &str, question: Question) -> Reply {
-    // Aliases may stand in any order; each is followed once, so that a circle ends.
+    // CNAMEs may appear in any order. Bounding the steps by the record count breaks loops.
     let mut owner = canonical(name);
     let mut aliased = false;
     for _ in 0..message.answers.len() {
@@ -127,7 +128,8 @@ fn records(message: &Message, name: &str, question: Question) -> Reply {
     }
 }
 
-/// What the answer says behind its records of the host of a service (RFC 2782), so that nobody need ask.
+/// Returns an SRV target's addresses from the additional section (RFC 2782), which saves a separate
+/// query.
 fn addresses(message: &Message, host: &str) -> Vec<IpAddr> {
     let of_host = message.additionals.iter().filter(|record| canonical(&record.name.to_ascii()) == host);
     let addresses = of_host.filter_map(|record| match &record.data {
@@ -161,7 +163,7 @@ mod tests {
 
     const NAME: &str = "www.example.test";
 
-    /// A message: flags, counts, and what follows them.
+    /// Builds a DNS message from its flags, section counts and body.
     fn message(flags: u16, counts: [u16; 4], rest: &[&[u8]]) -> Vec<u8> {
         let head = [&[0x12, 0x34][..], &flags.to_be_bytes()].concat();
         let counts = counts.iter().flat_map(|count| count.to_be_bytes()).collect::<Vec<_>>();
@@ -169,7 +171,7 @@ mod tests {
     }
 
     const ASKED: &[u8] = b"\x03www\x07example\x04test\0\0\x01\0\x01";
-    /// An address of the name that the question holds.
+    /// An A record for the queried name.
     const ADDRESS: &[u8] = b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x7f\0\0\x09";
 
     fn good() -> Vec<u8> {
@@ -225,11 +227,11 @@ mod tests {
         }
     }
 
-    /// Addresses behind a service's record count for its host alone.
+    /// Additional records apply only to the SRV target that they name.
     #[test]
     fn hosts_of_services_come_with_their_addresses() {
         let asked: &[u8] = b"\x03www\x07example\x04test\0\0\x21\0\x01";
-        // Weight 7, port 8080, host a.test.
+        // Weight 7, port 8080, target a.test.
         let service: &[u8] = b"\xc0\x0c\0\x21\0\x01\0\0\0\x3c\0\x0e\0\x01\0\x07\x1f\x90\x01a\x04test\0";
         let four: &[u8] = b"\x01A\x04test\0\0\x01\0\x01\0\0\0\x3c\0\x04\x7f\0\0\x09";
         let six: &[u8] = b"\x01a\x04test\0\0\x1c\0\x01\0\0\0\x3c\0\x10\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\x09";
@@ -263,7 +265,7 @@ mod tests {
     }
 
     proptest! {
-        /// Whatever comes is judged; an address is only believed of the name that was asked for.
+        /// Decoding arbitrary bytes never panics.
         #[test]
         fn any_bytes_are_judged(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
             for question in [Question::A, Question::Aaaa, Question::Srv] {

@@ -1,9 +1,9 @@
-//! Names of servers that change (manual 5.3): questions to name servers, and what becomes of their answers.
+//! Runtime DNS resolution of server names (manual 5.3).
 //!
-//! [`machine`] decides when to ask what and when to give up; [`kept`] what an answer of now and those before it say
-//! together; [`place`] which server gets which of the records. They know no sockets and no clock of their own.
-//! [`run`] is the task that does the asking, one for each `resolvers` section, and [`follow`] applies to servers what
-//! comes of it.
+//! [`machine`] schedules queries and retries, [`kept`] merges each response with earlier ones, and
+//! [`place`] assigns records to servers. These three use no sockets or clocks. [`run`] is the task
+//! that sends the queries, one per `resolvers` section, and [`follow`] applies the results to
+//! servers.
 
 mod families;
 mod follow;
@@ -26,38 +26,39 @@ use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex};
 use tokio::sync::{mpsc, oneshot, watch};
 
-/// What a name server's answer says.
+/// A record from a DNS response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// An address of the name.
+    /// An A or AAAA record.
     Address(IpAddr),
-    /// Where a service is to be found (SRV).
+    /// An SRV record.
     Service(Service),
 }
 
-/// A record of type SRV.
+/// The data of an SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Service {
-    /// The host, in lower case and without the dot at its end.
+    /// The target host, in lower case and without a trailing dot.
     pub target: String,
-    /// The port.
+    /// The service's port on the target.
     pub port: u16,
     /// The weight, 0 to 65535.
     pub weight: u16,
-    /// Addresses of the host that the same answer told.
+    /// The target's addresses from the response's additional section.
     pub addresses: Vec<IpAddr>,
 }
 
 impl Service {
-    /// The weight as servers count it, 0 to 256: only a record of weight 0 gets no traffic.
+    /// Scales the record's weight to a server weight from 0 to 256. Rounds up, so that only weight
+    /// 0 gets no traffic.
     pub fn server_weight(&self) -> u32 {
         u32::from(self.weight).div_ceil(256)
     }
 }
 
-/// Which family of addresses a rule would rather have.
+/// Preferred address family for a lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // each is the family of that name
+#[allow(missing_docs)] // the variant names are self-explanatory
 pub enum Lookup {
     Ipv4First,
     Ipv6First,
@@ -66,22 +67,22 @@ pub enum Lookup {
 /// A `resolvers` section at run time.
 #[derive(Debug)]
 pub struct Resolvers {
-    /// What the file says of it.
+    /// The section's configuration.
     pub config: Arc<model::Resolvers>,
-    /// The name servers.
+    /// The section's name servers and their counters.
     pub nameservers: Arc<[Nameserver]>,
     pub(crate) families: Families,
     requests: mpsc::Sender<Request>,
     incoming: Mutex<Option<mpsc::Receiver<Request>>>,
-    /// Backends whose servers may follow it.
+    /// Backends whose servers may use this section.
     backends: watch::Sender<Vec<Arc<Backend>>>,
 }
 
-/// Most questions of rules and commands that wait to be looked at.
+/// Maximum number of pending requests from rules and runtime API commands.
 const WAITING: usize = 1024;
 
 impl Resolvers {
-    /// A section with all counters at zero.
+    /// Creates the runtime state for a `resolvers` section.
     pub fn new(config: &model::Resolvers) -> Self {
         let (requests, incoming) = mpsc::channel(WAITING);
         Self {
@@ -102,16 +103,16 @@ impl Resolvers {
         }
     }
 
-    /// Looks after the names of servers in these backends that name the section, from now on.
+    /// Sets the backends whose servers are resolved, if they refer to this section.
     pub(crate) fn serve(&self, backends: Vec<Arc<Backend>>) {
         self.backends.send_replace(backends);
     }
 
-    /// Asks for an address of a name (`do-resolve`); an answer that is still held counts. The receiver fails when the
-    /// name has none, or when too many wait.
+    /// Requests an address for `name` (`do-resolve`), using a cached answer within `hold valid`.
+    /// The receiver fails if the name does not resolve or the request queue is full.
     pub fn look_up(&self, name: String, lookup: Lookup) -> oneshot::Receiver<IpAddr> {
         let (tell, told) = oneshot::channel();
-        // Dropping the sender is the answer of a full queue.
+        // A full queue drops the sender, which fails the receiver.
         let _ = self.requests.try_send(Request::LookUp { name, lookup, tell });
         told
     }
@@ -124,12 +125,13 @@ impl Resolvers {
     /// Returns all addresses of the preferred family, or those of the other family if there are none.
     pub(crate) async fn addresses(&self, name: String, lookup: Lookup) -> Vec<IpAddr> {
         let (reply, addresses) = oneshot::channel();
-        // A full queue drops the sender, which reads as "no addresses".
+        // A full queue drops the sender, which yields an empty list.
         let _ = self.requests.try_send(Request::Addresses { name, lookup, reply });
         addresses.await.unwrap_or_default()
     }
 
-    /// Has a server follow another name (`set server fqdn`); false when too many requests wait.
+    /// Changes the host name resolved for a server (`set server fqdn`). Returns `false` if the
+    /// request queue is full.
     pub fn follow(&self, backend: String, server: String, name: String) -> bool {
         self.requests.try_send(Request::Follow { backend, server, name, is_renamed: false }).is_ok()
     }
@@ -144,7 +146,7 @@ impl Resolvers {
     }
 }
 
-/// What others ask of a section's task.
+/// A request to a section's resolver task.
 #[derive(Debug)]
 pub(crate) enum Request {
     LookUp { name: String, lookup: Lookup, tell: oneshot::Sender<IpAddr> },
@@ -152,20 +154,20 @@ pub(crate) enum Request {
     Follow { backend: String, server: String, name: String, is_renamed: bool },
 }
 
-/// A name server and its numbers.
+/// A name server and its statistics.
 #[derive(Debug)]
 pub struct Nameserver {
-    /// The name.
+    /// The name given on the `nameserver` line.
     pub name: String,
-    /// Where it is.
+    /// The name server's IP address and port.
     pub address: SocketAddr,
-    /// The numbers.
+    /// Query and response counters.
     pub counters: Counters,
 }
 
-/// What a name server was asked and answered (`show resolvers`).
+/// Query and response counters of a name server (`show resolvers`).
 #[derive(Debug, Default)]
-#[allow(missing_docs)] // each is the line of that name
+#[allow(missing_docs)] // each field is the `show resolvers` line of the same name
 pub struct Counters {
     pub sent: AtomicU64,
     pub snd_error: AtomicU64,
@@ -185,7 +187,7 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// All counters with their names, in the order of `show resolvers`.
+    /// Returns all counters with their names, in the order of `show resolvers`.
     pub fn all(&self) -> [(&'static str, &AtomicU64); 15] {
         [
             ("sent", &self.sent),
@@ -211,7 +213,7 @@ impl Counters {
 mod tests {
     use super::*;
 
-    /// As with haproxy 3.2.
+    /// The expected weights match HAProxy 3.2.
     #[test]
     fn weights_of_records() {
         for (record, server) in

@@ -1,4 +1,4 @@
-//! Which server gets which record.
+//! Assigns DNS records to servers.
 
 use super::{Service, kept};
 use haproxy_cfg_parser::model::ResolveOptions;
@@ -6,8 +6,8 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Instant;
 
-/// The address for a server that has none of its name's yet: one of a preferred network before others, one that no other
-/// server of its backend has before those that it may share, and where it is already before a new one. Else the first.
+/// Chooses an address for a server. Prefers, in order: an address in a preferred network, one
+/// unused by other servers of the backend, and the current address. Ties go to the first candidate.
 pub(super) fn address(
     candidates: impl Iterator<Item = IpAddr>,
     current: Option<IpAddr>,
@@ -29,8 +29,7 @@ pub(super) fn address(
     best.map(|(_, ip)| ip)
 }
 
-/// The address for a server among those of its host that came with the record of its service: of the family that it
-/// would rather have before the other.
+/// Chooses among the addresses that came with an SRV record, trying the preferred family first.
 pub(super) fn told(
     service: &Service,
     current: Option<IpAddr>,
@@ -43,7 +42,7 @@ pub(super) fn told(
         .or_else(|| address(of_family(!first), current, &taken, options))
 }
 
-/// The network holds the address.
+/// Returns whether `ip` is in the network.
 fn contains((network, bits): (IpAddr, u8), ip: IpAddr) -> bool {
     let (network, ip, width) = match (network, ip) {
         (IpAddr::V4(network), IpAddr::V4(ip)) => {
@@ -56,32 +55,32 @@ fn contains((network, bits): (IpAddr, u8), ip: IpAddr) -> bool {
     network.checked_shr(shift).unwrap_or(0) == ip.checked_shr(shift).unwrap_or(0)
 }
 
-/// What becomes of the servers of a service.
+/// A change to a server's SRV record assignment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Move {
-    /// The server's record is gone.
+    /// The server's record has disappeared.
     Leave(usize),
-    /// The server gets a record that none has.
+    /// The server takes an unassigned record.
     Take(usize, Service),
-    /// The record of the server has another weight, perhaps.
+    /// The server keeps its record, whose weight may have changed.
     Stay(usize, Service),
 }
 
-/// A server of a service: its record's host and port, or none, and since when it has none.
+/// A server's assigned SRV target and port, or the time since which it has been free.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Seat {
     pub(super) record: Option<(String, u16)>,
     pub(super) free: Option<Instant>,
 }
 
-/// Places the records of a service, which are in their order, on its servers. Those whose record is still there keep it. New
-/// records go to the server that has been free for longest; one whose own record is gone is free from its place in the
-/// order on. Records beyond the last free server wait.
+/// Assigns sorted SRV records to servers. A server keeps its record while that exists. New records
+/// go to the server that has been free the longest; a server whose record disappeared becomes free
+/// at that record's position in the order. Surplus records stay unassigned.
 pub(super) fn services(servers: &[Seat], records: &[Service]) -> Vec<Move> {
     let mut moves = Vec::new();
     let mut free: Vec<usize> = Vec::new();
     let mut unplaced: Vec<&Service> = records.iter().collect();
-    // What there is to do, in the order of the records: a server that leaves, or a record that wants one.
+    // Pending work, in record order: a record to assign (`Ok`) or a server to release (`Err`).
     let mut steps: Vec<(u32, Result<&Service, usize>)> = Vec::new();
     for (index, server) in servers.iter().enumerate() {
         let Some((target, port)) = &server.record else {
@@ -165,7 +164,8 @@ mod tests {
         Service { target: format!("h{port}.test"), port, weight: 0, addresses: Vec::new() }
     }
 
-    /// Which server has which record with haproxy 3.2, after each of some answers: hosts by their letters.
+    /// Each case gives successive responses and the resulting assignment in HAProxy 3.2, with one
+    /// letter per host.
     #[test]
     fn records_go_where_haproxy_has_them() {
         for (count, answers) in [
@@ -201,8 +201,8 @@ mod tests {
     }
 
     proptest! {
-        /// After every change of the records, as many servers as can have one, no two have the same, and one that
-        /// keeps its record stays where it is.
+        /// After every update, as many servers as possible have a record, no two share one, and
+        /// surviving records do not move.
         #[test]
         fn records_find_their_servers(rounds in proptest::collection::vec(proptest::collection::btree_set(1..9u16, 0..9), 1..9), count in 1..6usize) {
             let mut servers = vec![Seat::default(); count];

@@ -1,4 +1,4 @@
-//! The task of one `resolvers` section: its sockets, its timers, and the names that it looks after.
+//! The resolver task of one `resolvers` section, with its sockets, timers and tracked names.
 
 use super::follow::{self, Follower, Target};
 use super::kept::Kept;
@@ -23,13 +23,14 @@ use tokio::net::UdpSocket;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 
-/// Most names that one section looks after.
+/// Maximum number of names tracked per section.
 const MOST_NAMES: usize = 65_536;
-/// Answers that wait to be looked at.
+/// Maximum number of received datagrams waiting to be processed.
 const WAITING: usize = 4096;
 
 impl Resolvers {
-    /// What does the asking, for the one who calls first: it ends when the section is dropped.
+    /// Returns the resolver task, on the first call only. The task ends when the section is
+    /// dropped.
     pub(crate) fn task(&self) -> Option<impl Future<Output = ()> + 'static> {
         let incoming = self.incoming.lock().unwrap_or_else(PoisonError::into_inner).take()?;
         let section = (Arc::clone(&self.config), Arc::clone(&self.nameservers), self.families);
@@ -37,8 +38,8 @@ impl Resolvers {
     }
 }
 
-/// Looks after the names of a section for as long as the section is there: those of servers in `backends` that name it,
-/// and those that rules ask for.
+/// Resolves names until the section is dropped: those of the servers in `backends` that use it, and
+/// those requested by rules.
 async fn run(
     (config, nameservers, families): (Arc<model::Resolvers>, Arc<[Nameserver]>, Families),
     mut requests: mpsc::Receiver<Request>,
@@ -62,7 +63,8 @@ async fn run(
     }
 }
 
-/// A socket that only one name server's datagrams reach.
+/// Opens a UDP socket connected to one name server, so that it receives only that server's
+/// datagrams.
 fn open(address: SocketAddr) -> io::Result<UdpSocket> {
     let any: IpAddr =
         if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
@@ -82,28 +84,28 @@ async fn listen(socket: Arc<UdpSocket>, index: usize, size: usize, tell: mpsc::S
                     return;
                 }
             }
-            // The name server's machine said that nobody listens there; it may come.
+            // ICMP port unreachable: the name server may start later.
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {}
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-/// A name that somebody wants to know about.
+/// A name tracked for servers, rules or outbound requests.
 struct Name {
     name: String,
     wanted: Wanted,
     machine: Machine,
-    /// The id of the open question, and which name servers have answered it.
+    /// Id of the outstanding query, and which name servers have responded to it.
     open: Option<(u16, Vec<bool>)>,
     kept: Kept,
-    /// When there was an answer last; before the first, when the name was new.
+    /// Time of the last valid response, or of this entry's creation.
     valid: Instant,
-    /// The last resolution found something.
+    /// Whether the cache holds the records of a successful resolution.
     found: bool,
     followers: Vec<Follower>,
     waiting: Vec<oneshot::Sender<IpAddr>>,
-    /// Outbound requests that wait for all addresses.
+    /// Outbound HTTP requests waiting for the full address list.
     clients: Vec<oneshot::Sender<Vec<IpAddr>>>,
     due: Instant,
 }
@@ -113,16 +115,16 @@ struct Task {
     config: Arc<model::Resolvers>,
     nameservers: Arc<[Nameserver]>,
     backends: Vec<Arc<Backend>>,
-    /// What listens to the sockets.
+    /// Tasks that receive datagrams from the sockets.
     listeners: JoinSet<()>,
-    /// Sockets to name servers that have been asked; nobody needs one in a section that nobody uses.
+    /// One socket per name server, opened on first use so that an unused section needs none.
     sockets: Vec<Option<Arc<UdpSocket>>>,
     tell: mpsc::Sender<(usize, Vec<u8>)>,
     names: Slab<Name>,
     index: HashMap<(String, Wanted), usize>,
     ids: HashMap<u16, usize>,
     agenda: BTreeSet<(Instant, usize)>,
-    /// Makes ids that nobody outside can foresee.
+    /// Hash key that makes query ids unpredictable.
     secret: RandomState,
     asked: u64,
 }
@@ -155,8 +157,8 @@ impl Task {
         }
     }
 
-    /// Has the servers of these backends follow their names. Those that do already go on with what they have, those that
-    /// are not there any more are left alone.
+    /// Resolves the servers of `backends`. Known servers keep their state, and removed servers are
+    /// no longer updated.
     fn serve(&mut self, backends: &[Arc<Backend>], now: Instant) {
         self.backends = backends.to_vec();
         let mut wanted: HashMap<usize, (&Arc<Backend>, Arc<Server>)> = HashMap::new();
@@ -204,7 +206,7 @@ impl Task {
                 self.agenda.remove(&(due, key));
                 continue;
             };
-            // Nobody wants it any more, and what is known of it is old.
+            // Stop resolving an unused name, and drop it once `hold valid` has expired.
             let unwanted = name.followers.is_empty() && name.waiting.is_empty() && name.clients.is_empty();
             if unwanted && name.machine.is_resting() {
                 let end = name.valid + hold;
@@ -229,7 +231,7 @@ impl Task {
         }
     }
 
-    /// A datagram from a name server.
+    /// Handles a datagram from the name server at `index`.
     fn heard(&mut self, index: usize, bytes: &[u8], now: Instant) {
         let nameservers = Arc::clone(&self.nameservers);
         let Some(server) = nameservers.get(index) else { return };
@@ -238,13 +240,13 @@ impl Task {
             return count(&counters.too_big);
         }
         let Some(id) = message::id(bytes) else { return count(&counters.invalid) };
-        // Late, repeated, or guessed.
+        // An unknown id means a late, duplicate or spoofed response.
         let Some(key) = self.ids.get(&id).copied() else { return count(&counters.outdated) };
         let Some(name) = self.names.get_mut(key) else { return };
         let Some(question) = name.machine.open() else { return count(&counters.outdated) };
         let reply = message::reply(bytes, &name.name, question);
         if reply == Reply::Invalid {
-            // Not what was asked: the true answer may still come.
+            // The response does not match the query; the genuine one may still arrive.
             return count(&counters.invalid);
         }
         let Some((_, answered)) = &mut name.open else { return };
@@ -306,7 +308,7 @@ impl Task {
         }
     }
 
-    /// The name's entry, made where there is none; none where there are too many.
+    /// Finds or creates the entry for a name. Returns `None` if the section tracks too many names.
     fn name(&mut self, name: String, wanted: Wanted, now: Instant) -> Option<usize> {
         let full = self.names.len() >= MOST_NAMES;
         let config = &self.config;
@@ -353,7 +355,7 @@ impl Task {
         }
     }
 
-    /// Puts the name where its time says.
+    /// Reschedules a name according to its state machine's next deadline.
     fn schedule(&mut self, key: usize) {
         if let Some(name) = self.names.get_mut(key) {
             self.agenda.remove(&(name.due, key));
@@ -424,7 +426,7 @@ impl Task {
         self.schedule(key);
     }
 
-    /// Has the followers of a name follow what is known of it; how many addresses are new.
+    /// Applies a name's cached records to its servers. Returns the number of changed addresses.
     fn settle(&mut self, key: usize, by: &str) -> u64 {
         let now = Instant::now();
         let Some(name) = self.names.get_mut(key) else { return 0 };
@@ -460,14 +462,14 @@ impl Task {
         }
     }
 
-    /// Forgets the open question.
+    /// Discards a name's outstanding query.
     fn close(&mut self, key: usize) {
         if let Some((id, _)) = self.names.get_mut(key).and_then(|name| name.open.take()) {
             self.ids.remove(&id);
         }
     }
 
-    /// Asks all name servers; how many could be.
+    /// Sends a query to all name servers and returns the number of successful sends.
     fn ask(&mut self, key: usize, question: super::Question) -> usize {
         let Some(id) = self.fresh_id() else { return 0 };
         self.open_sockets();
@@ -487,7 +489,7 @@ impl Task {
         servers
     }
 
-    /// Opens the sockets that are not open yet.
+    /// Opens any name server sockets that are still closed.
     fn open_sockets(&mut self) {
         for (index, server) in self.nameservers.iter().enumerate() {
             let Some(slot @ None) = self.sockets.get_mut(index) else { continue };
@@ -508,7 +510,7 @@ impl Task {
         }
     }
 
-    /// An id that no open question has.
+    /// Returns an unpredictable id that no outstanding query uses.
     fn fresh_id(&mut self) -> Option<u16> {
         (0..64).find_map(|_| {
             self.asked = self.asked.wrapping_add(1);
@@ -518,18 +520,19 @@ impl Task {
     }
 }
 
-/// Sends a datagram; the first error may be about the one before. The system is asked itself: the runtime takes a socket
-/// for busy until it has heard of it, and a first question would wait for its repetition.
+/// Sends a datagram, retrying once because the first error may belong to an earlier send. Bypasses
+/// tokio, which treats a new socket as unwritable until it is polled and would delay the first
+/// query until its retry.
 fn send(socket: &UdpSocket, bytes: &[u8]) -> bool {
     let socket = SockRef::from(socket);
     socket.send(bytes).is_ok() || socket.send(bytes).is_ok()
 }
 
-/// Gives all who wait an address, each the one whose turn it is.
+/// Sends each waiting request the next address in round-robin order.
 fn answer(kept: &mut Kept, waiting: impl IntoIterator<Item = oneshot::Sender<IpAddr>>) {
     for tell in waiting {
         if let Some(ip) = kept.next() {
-            // The exchange that asked may have gone.
+            // The requesting exchange may have ended.
             let _ = tell.send(ip);
         }
     }

@@ -1,32 +1,33 @@
-//! A server's address at the start (manual 5.2 "init-addr").
+//! Determines a server's initial address (manual 5.2 "init-addr").
 
 use crate::plan::Context;
 use crate::server::ServerAddress;
 use haproxy_cfg_parser::model::{Address, Host, ServerLine};
 use std::net::{IpAddr, SocketAddr};
 
-/// What is known of a server's address at the start.
+/// Result of determining a server's initial address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Start {
-    /// The address.
+    /// The address is known.
     Known(ServerAddress),
-    /// None yet: the server starts in maintenance. `tried`: the name did not resolve, which is worth a word.
+    /// No address yet, so the server starts in maintenance.
     Later {
-        /// The port.
+        /// The configured port.
         port: u16,
-        /// The name was asked for in vain.
+        /// Whether a lookup was attempted and failed, which should be logged.
         tried: bool,
     },
-    /// There is none, and the file does not allow for that.
+    /// No method produced an address, and `init-addr` does not include `none`.
     Failed,
-    /// The address is no name.
+    /// The server is not configured with a host name.
     NoName,
 }
 
-/// Where `init-addr` says nothing: the address of the last run (`load-server-state-from-file`), else the system's.
+/// Default `init-addr` methods: the address from `load-server-state-from-file`, then the system
+/// resolver.
 pub const METHODS: &str = "last,libc";
 
-/// Finds a server's first address by the methods of its line, in their order. `last`: that of the last run.
+/// Tries a server's `init-addr` methods in order. `last` is the address from the server state file.
 pub(crate) fn start(line: &ServerLine, last: Option<IpAddr>, context: &Context<'_>) -> Start {
     let Address::Inet { host: Host::Name(name), ports, .. } = &line.address else { return Start::NoName };
     let port = ports.0;
@@ -58,7 +59,7 @@ pub(crate) fn start(line: &ServerLine, last: Option<IpAddr>, context: &Context<'
     Start::Failed
 }
 
-/// The name is one of a service: its answers are records of type SRV.
+/// Returns whether `name` is resolved through SRV records.
 pub(crate) fn is_service(name: &str, line: &ServerLine) -> bool {
     name.starts_with('_') && line.resolve.resolvers.is_some()
 }
