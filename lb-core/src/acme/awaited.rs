@@ -1,10 +1,11 @@
-//! Records that prove names, until somebody says that they are there (management guide 9.3 "acme challenge_ready").
+//! Tracks `dns-01` records until they are reported as deployed (management guide 9.3 "acme
+//! challenge_ready").
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 
-/// Names by their certificates; true: the record is there.
+/// Domains to validate, by certificate name. The flag is set once the domain's record is deployed.
 #[derive(Debug, Default)]
 pub(super) struct Awaited {
     names: Mutex<HashMap<String, Vec<(String, bool)>>>,
@@ -16,27 +17,28 @@ impl Awaited {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A record is to be made. A name and all names below it need one each.
+    /// Registers a pending record. A domain and its wildcard each need their own.
     pub(super) fn add(&self, certificate: &str, name: &str) {
         self.names().entry(certificate.to_owned()).or_default().push((name.to_owned(), false));
     }
 
-    /// Nobody waits for a certificate's records any more.
+    /// Removes all pending records of a certificate.
     pub(super) fn forget(&self, certificate: &str) {
         self.names().remove(certificate);
     }
 
-    /// Waits until all records of a certificate are there.
+    /// Waits until all records of a certificate are deployed.
     pub(super) async fn all(&self, certificate: &str) {
         let mut changed = self.changed.subscribe();
         let is_there = |names: &Vec<(String, bool)>| names.iter().all(|(_, ready)| *ready);
         while !self.names().get(certificate).is_none_or(is_there) {
-            // The sender lives as long as the names.
+            // Cannot fail: `self` owns the sender.
             let _ = changed.changed().await;
         }
     }
 
-    /// The records for a name are there; none: nobody waits for them. Gives what HAProxy says then.
+    /// Marks the records for `name` as deployed and returns HAProxy's CLI response, or `None` if
+    /// the domain has no challenge.
     pub(super) fn ready(&self, certificate: &str, name: &str) -> Option<Result<String, String>> {
         let mut all = self.names();
         let names = all.get_mut(certificate)?;
@@ -66,7 +68,7 @@ impl Awaited {
 mod tests {
     use super::*;
 
-    /// The answers are those of haproxy 3.2.26.
+    /// The expected responses were recorded from HAProxy 3.2.26.
     #[tokio::test]
     async fn all_records_are_waited_for() {
         let awaited = Awaited::default();

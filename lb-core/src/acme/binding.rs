@@ -1,4 +1,4 @@
-//! Accounts that are tied to those that people have with an authority otherwise (RFC 8555 7.3.4).
+//! External account binding (RFC 8555 7.3.4).
 
 use crate::tls::encode;
 use base64::Engine;
@@ -8,14 +8,14 @@ use hmac::{Hmac, Mac};
 use serde_json::{Value, json};
 use sha2::{Sha256, Sha384, Sha512};
 
-/// The key by which an authority knows the account that somebody has with it already.
+/// Key id and MAC key that identify an existing account with the CA.
 pub(crate) struct Binding {
     id: String,
     key: Vec<u8>,
     algorithm: &'static str,
 }
 
-/// Without the key, which is a secret.
+/// Omits the secret MAC key.
 impl std::fmt::Debug for Binding {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Binding")
@@ -26,10 +26,10 @@ impl std::fmt::Debug for Binding {
 }
 
 impl Binding {
-    /// Reads the texts of `eab-key-id` and `eab-mac-key`.
+    /// Parses the values of `eab-key-id` and `eab-mac-key`.
     ///
     /// # Errors
-    /// Id or key are not as authorities give them: why.
+    /// Fails if the id is not ASCII or the key is not base64url.
     pub(crate) fn new(id: &[u8], key: &[u8], algorithm: &'static str) -> Result<Self, String> {
         let id = std::str::from_utf8(id).ok().filter(|id| id.is_ascii());
         let id = id.ok_or("the text of 'eab-key-id' has characters beyond ASCII")?.to_owned();
@@ -39,7 +39,8 @@ impl Binding {
         Ok(Self { id, key, algorithm })
     }
 
-    /// The message that ties the account with this public key to the other one; `url`: where accounts are made.
+    /// Returns the JWS that binds the account key `public` to the external account. `url` is the
+    /// CA's `newAccount` URL.
     pub(super) fn sign(&self, url: &str, public: &str) -> Value {
         let head = json!({ "alg": self.algorithm, "kid": self.id, "url": url });
         let (head, payload) = (encode(head.to_string().as_bytes()), encode(public.as_bytes()));
@@ -54,7 +55,7 @@ impl Binding {
 }
 
 fn mac<M: Mac + KeyInit>(key: &[u8], text: &str) -> String {
-    // Keys may have any length.
+    // Cannot fail: HMAC accepts keys of any length.
     let made = <M as Mac>::new_from_slice(key).map(|mac| mac.chain_update(text).finalize().into_bytes());
     made.map(|bytes| encode(&bytes)).unwrap_or_default()
 }
@@ -74,7 +75,7 @@ mod tests {
         );
     }
 
-    /// The signatures are those that Python's `hmac` makes.
+    /// The expected signatures were computed with Python's `hmac`.
     #[test]
     fn messages_are_signed_by_the_algorithm() {
         let signed = |algorithm| {

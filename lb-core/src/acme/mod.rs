@@ -1,4 +1,4 @@
-//! Certificates from ACME servers (manual 3.13, RFC 8555).
+//! ACME client that orders and renews certificates (manual 3.13, RFC 8555).
 
 mod awaited;
 mod binding;
@@ -19,19 +19,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
-/// How names are proven.
+/// The ACME challenge type used to validate domains.
 #[derive(Debug)]
 pub(crate) enum Proof {
-    /// By a page (RFC 8555 8.3), whose text a map has.
+    /// `http-01` (RFC 8555 8.3), answered from entries in `map`.
     Http { map: Option<String> },
-    /// By a record of the name's zone (RFC 8555 8.4), which somebody else makes.
+    /// `dns-01` (RFC 8555 8.4). An operator or external program creates the TXT record.
     Dns {
-        /// What he is told besides: `provider-name` and `acme-vars`.
+        /// Settings passed on to the external program: `provider-name` and `acme-vars`.
         told: Vec<(&'static str, String)>,
     },
 }
 
-/// An `acme` section, with the certificates that it is for.
+/// An `acme` section and the certificates that it manages.
 #[derive(Debug)]
 pub struct Section {
     pub(crate) name: String,
@@ -41,10 +41,10 @@ pub struct Section {
     /// Content of the account key's file, if it existed when the configuration was loaded.
     pub(crate) account_key: Option<Vec<u8>>,
     pub(crate) binding: Option<Binding>,
-    /// What the keys of certificates are like.
+    /// Key type of the ordered certificates.
     pub(crate) kind: KeyType,
     pub(crate) proof: Proof,
-    /// How TLS is spoken with the server.
+    /// TLS settings for connections to the ACME server.
     pub(crate) connector: Option<Arc<Connector>>,
     pub(crate) certificates: Vec<Certificate>,
     pub(crate) store: Arc<Store>,
@@ -54,10 +54,10 @@ pub struct Section {
 /// A certificate that a section manages.
 #[derive(Debug)]
 pub(crate) struct Certificate {
-    /// Name in the store.
+    /// Name in the certificate store.
     pub(crate) name: String,
     pub(crate) domains: Vec<String>,
-    /// The file as the configuration names it, and with `default-path` applied.
+    /// The file's path as written in the configuration; `path` has `default-path` applied.
     pub(crate) written_path: String,
     pub(crate) path: String,
     /// The separate key file, if the `load` line has one that no other line shares.
@@ -76,13 +76,13 @@ pub(crate) struct Progress {
     /// The orders in progress, by certificate name.
     running: Mutex<HashMap<String, (Provenance, AbortHandle)>>,
     schedules: Mutex<HashMap<String, Schedule>>,
-    /// A directory that answered 503, and the time that its `Retry-After` named.
+    /// URL of an ACME directory that returned 503, and the end of its `Retry-After` period.
     outage: Mutex<Option<(String, i64)>>,
-    /// Records that somebody makes now.
+    /// `dns-01` records that are still being deployed.
     awaited: Awaited,
-    /// Somebody wants a certificate renewed.
+    /// Wakes the renewal tasks when a renewal is forced or an order ends.
     bell: watch::Sender<()>,
-    /// Held by the one certificate that the server is talked to about.
+    /// Serialises access to the ACME server, one certificate at a time.
     turn: tokio::sync::Mutex<()>,
 }
 
@@ -91,7 +91,7 @@ impl Section {
         action(lock(&self.progress.schedules).entry(name.to_owned()).or_default())
     }
 
-    /// Returns the order that the configuration asks for.
+    /// Returns the directory and domains that the configuration specifies for `certificate`.
     fn wanted(&self, certificate: &Certificate) -> Provenance {
         Provenance::new(&self.directory, &certificate.domains)
     }
@@ -112,7 +112,8 @@ impl Section {
         )
     }
 
-    /// Has a certificate renewed now; false: it is not one of this section's.
+    /// Forces an immediate renewal. Returns `false` if this section does not manage the
+    /// certificate.
     pub(crate) fn renew(&self, name: &str) -> bool {
         let is_known = self.certificates.iter().any(|known| known.name == name);
         if is_known {
@@ -123,12 +124,13 @@ impl Section {
         is_known
     }
 
-    /// The record that proves a name is there; none: nobody waits for it. Gives what is to be said.
+    /// Marks the `dns-01` record for `name` as deployed and returns the CLI response, or `None` if
+    /// no such challenge is pending.
     pub(crate) fn record_ready(&self, certificate: &str, name: &str) -> Option<Result<String, String>> {
         self.progress.awaited.ready(certificate, name)
     }
 
-    /// A line for each certificate, as `acme status` has them.
+    /// Returns the output of `acme status`, one line per certificate.
     pub(crate) fn status(&self) -> String {
         let running: HashSet<String> = lock(&self.progress.running).keys().cloned().collect();
         let line = |certificate: &Certificate| {
@@ -151,7 +153,7 @@ fn date(seconds: i64) -> String {
     jiff::Timestamp::from_second(seconds).map(|time| time.to_string()).unwrap_or_default()
 }
 
-/// `12d 3h04m05s`.
+/// Formats a duration as in `12d 3h04m05s`.
 fn span(seconds: i64) -> String {
     let seconds = seconds.max(0);
     let (days, hours, minutes) = (seconds / 86_400, seconds / 3600 % 24, seconds / 60 % 60);

@@ -1,4 +1,4 @@
-//! How a certificate is asked for (RFC 8555 7): account, order, proofs, request, certificate.
+//! The ACME issuance flow (RFC 8555 7): account, order, challenges, CSR and certificate download.
 
 use super::Binding;
 use crate::http_client::{Request, Response};
@@ -7,20 +7,20 @@ use serde_json::{Value, json};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Between two looks at what the server has yet to decide, unless it names a time.
+/// Interval between status polls when the server sends no `Retry-After`.
 const PAUSE: Duration = Duration::from_secs(2);
-/// How often it is looked at.
+/// Maximum number of status polls per order or authorisation.
 const LOOKS: usize = 60;
-/// How often a message is signed anew because its number was refused.
+/// Maximum number of attempts for a request that is rejected with `badNonce`.
 const ATTEMPTS: usize = 10;
 
 /// Limit on the size of a response, in bytes.
 pub(super) const MAX_RESPONSE: usize = 1 << 20;
 
-/// The type of signed messages.
+/// Content type of JWS requests.
 const JOSE: &str = "application/jose+json";
 
-/// What is asked for, and how.
+/// Parameters of a certificate order.
 pub(super) struct Wanted<'a> {
     pub(super) directory: &'a str,
     pub(super) contact: Option<&'a str>,
@@ -29,7 +29,7 @@ pub(super) struct Wanted<'a> {
     pub(super) names: &'a [String],
     pub(super) kind: &'a KeyType,
     pub(super) connector: Option<&'a Connector>,
-    /// The kind of proof, as the server names it.
+    /// ACME challenge type: `http-01` or `dns-01`.
     pub(super) challenge: &'a str,
     /// Identifier of the certificate that this order renews (RFC 9773, 5).
     pub(super) replaces: Option<&'a str>,
@@ -46,38 +46,39 @@ impl Wanted<'_> {
     }
 }
 
-/// Proves that names are ours.
+/// Deploys responses to ACME challenges.
 pub(super) trait Prover {
-    /// Prepares a proof, for which the account's key has this print.
+    /// Deploys the response to one challenge. `print` is the account key's JWK thumbprint.
     async fn prove(&self, challenge: &Challenge, print: &str) -> Result<(), String>;
-    /// Waits until all proofs are there.
+    /// Waits until all challenge responses are deployed.
     async fn ready(&self);
 }
 
-/// A name that is yet to be proven.
+/// A pending challenge for one domain.
 pub(super) struct Challenge {
     pub(super) name: String,
     pub(super) token: String,
-    /// What the server says of it, as it came.
+    /// The authorisation object, as raw JSON from the server.
     pub(super) authorization: String,
-    /// Where the server is told that the proof is there, and where it says what it finds.
+    /// The challenge URL, which triggers validation, and the authorisation URL, which reports the
+    /// result.
     urls: (String, String),
 }
 
-/// A conversation with a server.
+/// Client state for one order with an ACME server.
 struct Talk<'a> {
     wanted: &'a Wanted<'a>,
     directory: Value,
-    /// The number that the next message must have.
+    /// Anti-replay nonce for the next request.
     nonce: Option<String>,
-    /// The account's address.
+    /// The account URL (`kid`).
     account: Option<String>,
 }
 
-/// Asks for a certificate, and gives the text of its file: the chain and the key.
+/// Orders a certificate and returns its chain and private key as PEM.
 ///
 /// # Errors
-/// The server does not give it: why.
+/// Returns the reason if the CA does not issue the certificate.
 pub(super) async fn order(wanted: &Wanted<'_>, prover: &impl Prover) -> Result<String, String> {
     let answer = wanted.send(Request::get(wanted.directory)).await?;
     if answer.status != 200 {
@@ -124,12 +125,12 @@ pub(super) async fn order(wanted: &Wanted<'_>, prover: &impl Prover) -> Result<S
 }
 
 impl Talk<'_> {
-    /// A place that the directory names.
+    /// Returns the URL that the ACME directory lists under `name`.
     fn place(&self, name: &str) -> Result<String, String> {
         text(&self.directory, name)
     }
 
-    /// The account's address, by which the server knows it from now on.
+    /// Registers the account, or finds the existing one, and returns its URL.
     async fn register(&mut self) -> Result<String, String> {
         let address = |answer: &Response| answer.header("location").map(str::to_owned);
         let url = self.place("newAccount")?;
@@ -137,7 +138,8 @@ impl Talk<'_> {
             self.wanted.contact.map(|address| vec![format!("mailto:{address}")]).unwrap_or_default();
         let mut wish = json!({ "termsOfServiceAgreed": true, "contact": contact });
         if let Some(binding) = self.wanted.binding {
-            // Some authorities take a binding once, so an account that is there must do without.
+            // Some CAs accept an external account binding only once, so check for an existing
+            // account first.
             if let Ok(answer) = self.post(&url, &json!({ "onlyReturnExisting": true }).to_string()).await
                 && let Some(address) = address(&answer)
             {
@@ -149,7 +151,7 @@ impl Talk<'_> {
         address(&answer).ok_or_else(|| "the account has no address".into())
     }
 
-    /// Sends a signed message; an empty one only looks.
+    /// Sends a signed request. An empty payload makes it a POST-as-GET.
     async fn post(&mut self, url: &str, payload: &str) -> Result<Response, String> {
         for _ in 0..ATTEMPTS {
             let nonce = match self.nonce.take() {
@@ -162,7 +164,8 @@ impl Talk<'_> {
                     answer.header("replay-nonce").ok_or("the server gives no nonce")?.to_owned()
                 }
             };
-            // URL and nonce become part of a signed text, which they must not add anything to.
+            // The URL and nonce are inserted into the signed JSON header unescaped, so prevent
+            // injection.
             if [url, &nonce].iter().any(|text| text.contains(['"', '\\']) || text.contains(char::is_control))
             {
                 return Err("the server's addresses and numbers have characters that none may have".into());
@@ -183,7 +186,7 @@ impl Talk<'_> {
         Err("the server refuses its own nonces".into())
     }
 
-    /// What proves that a name is ours; none: the server knows it from before.
+    /// Fetches an authorisation and returns its challenge, or `None` if it is already valid.
     async fn challenge(&mut self, url: &str) -> Result<Option<Challenge>, String> {
         let answer = self.post(url, "").await?;
         let authorization = body(&answer)?;
@@ -211,7 +214,7 @@ impl Talk<'_> {
         }))
     }
 
-    /// Waits until something has one of these states.
+    /// Polls `url` until its status is one of `states`.
     async fn until(&mut self, url: &str, states: &[&str]) -> Result<Value, String> {
         for _ in 0..LOOKS {
             let answer = self.post(url, "").await?;

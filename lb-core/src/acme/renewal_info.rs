@@ -9,7 +9,7 @@ use crate::tls::encode;
 use openssl::x509::X509Ref;
 use serde_json::Value;
 
-/// Poll interval in seconds when the CA names none, and the bounds for the one it names.
+/// Default poll interval in seconds, and the bounds applied to the CA's `Retry-After`.
 const DEFAULT_INTERVAL: u64 = 6 * 3600;
 const INTERVAL_BOUNDS: (u64, u64) = (60, 86_400);
 

@@ -1,4 +1,4 @@
-//! The tasks that ask for certificates when they are due.
+//! Background tasks that order certificates when they are due.
 
 use super::order::{Challenge, Prover, Wanted, order};
 use super::{Certificate, Progress, Proof, Section, lock, renewal_info, storage};
@@ -15,34 +15,34 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// What a task has changed in the plan that runs.
+/// A change that an ACME task applies to the running plan.
 pub(crate) enum Deed {
-    /// An answer to a challenge: the map, the token, and what belongs to the account.
+    /// Adds an `http-01` response: map name, token and account key thumbprint.
     Proof(String, String, String),
-    /// The answer is of no use any more: the map, and the token.
+    /// Removes an `http-01` response: map name and token.
     Withdrawal(String, String),
-    /// The text of a certificate's file, by its name.
+    /// Installs a certificate: its name and PEM text.
     Certificate(String, String),
-    /// Something that programs wait for to hear of it.
+    /// Publishes an event to external programs.
     Event(String),
 }
 
-/// Makes changes.
+/// Callback that applies a change to the running plan.
 pub(crate) type Maker = Rc<dyn Fn(Deed) -> Pin<Box<dyn Future<Output = Result<(), String>>>>>;
 
-/// True as long as this node asks for what all nodes need.
+/// Callback that returns whether this node orders certificates on behalf of the cluster.
 pub(crate) type Speaks = Rc<dyn Fn() -> bool>;
 
-/// Before the first attempt: clients have to be served by then.
+/// Delay before the first order, so that the listeners can serve challenges by then.
 const START: Duration = Duration::from_secs(1);
-/// The longest pause between two looks at what is due.
+/// Maximum interval between checks for a due renewal, in seconds.
 const PAUSE: u64 = 12 * 3600;
-/// How often it is looked whether this node has to ask for what another one should have asked for, in seconds.
+/// Interval in seconds at which a follower checks whether it must take over a due order.
 const WATCH: u64 = 5;
 /// Seconds until a failed write of a certificate is repeated.
 const WRITE_RETRY: u64 = 60;
 
-/// The tasks of a plan's sections.
+/// Renewal tasks for the `acme` sections of a plan.
 #[derive(Default)]
 pub(crate) struct Tasks {
     generation: Option<u64>,
@@ -52,7 +52,7 @@ pub(crate) struct Tasks {
 }
 
 impl Tasks {
-    /// Starts the tasks of a plan, and ends those of the one before.
+    /// Starts the tasks for a new plan and aborts those of the previous plan.
     pub(crate) fn serve(
         &mut self,
         generation: u64,
@@ -84,7 +84,8 @@ impl Tasks {
 }
 
 impl Tasks {
-    /// Cancels the running orders that `sections` no longer want. The others continue across the reload.
+    /// Cancels running orders that are no longer configured. All other orders continue across the
+    /// reload.
     fn cancel_orders(&self, sections: &[Arc<Section>]) {
         for state in &self.states {
             let section = sections.iter().find(|section| Arc::ptr_eq(&section.progress, state));
@@ -126,7 +127,7 @@ async fn keep(section: Weak<Section>, index: usize, delay: Duration, make: Maker
         // In a cluster the leader orders and replicates; `acme renew` orders on the node that receives it.
         let may_order = speaks() || section.with_schedule(&certificate.name, |schedule| schedule.is_forced());
         let mut wait = match due <= unix_seconds() {
-            // The end of an order rings the bell.
+            // The running order wakes this task when it ends.
             true if lock(&section.progress.running).contains_key(&certificate.name) => PAUSE,
             true if may_order => {
                 let task = tokio::task::spawn_local(attempt(Arc::clone(&section), index, Rc::clone(&make)));
@@ -156,7 +157,7 @@ struct File {
 }
 
 impl File {
-    /// Writes the current certificate if it comes from an order, by this node or by another.
+    /// Writes the current certificate to disk if it was issued through ACME, on any node.
     async fn update(&mut self, section: &Section, certificate: &Certificate) {
         let Some(pair) = section.store.certificate(&certificate.name) else { return };
         if pair.parts.provenance.is_none() || lock(&certificate.on_disk).as_ref() == Some(&pair.certificate) {
@@ -270,15 +271,15 @@ async fn renew(
     make(Deed::Event(format!("acme newcert {name}\n"))).await
 }
 
-/// Proofs for one certificate.
+/// Deploys the challenge responses for one certificate.
 struct Proofs<'a> {
     section: &'a Section,
-    /// The certificate.
+    /// Name of the certificate.
     name: &'a str,
     make: &'a Maker,
-    /// Held while the server is talked to.
+    /// Exclusive access to the ACME server; released while waiting for DNS records.
     turn: RefCell<Option<tokio::sync::MutexGuard<'a, ()>>>,
-    /// Keys of the map's entries.
+    /// Tokens added to the `http-01` map, to be removed after the order.
     tokens: RefCell<Vec<String>>,
 }
 
@@ -299,7 +300,7 @@ impl Prover for Proofs<'_> {
     }
 
     async fn ready(&self) {
-        // Others go on meanwhile: somebody may have to be woken for this.
+        // Let other orders proceed: deploying a DNS record may have to wait for an operator.
         drop(self.turn.take());
         self.section.progress.awaited.all(self.name).await;
         let next = self.section.progress.turn.lock().await;
@@ -308,18 +309,19 @@ impl Prover for Proofs<'_> {
 }
 
 impl Proofs<'_> {
-    /// Nobody asks for them any more.
+    /// Removes the challenge responses once the order has ended.
     async fn end(self) {
         self.section.progress.awaited.forget(self.name);
         let Proof::Http { map: Some(map) } = &self.section.proof else { return };
         for token in self.tokens.take() {
-            // The proof may have been deleted by a command.
+            // A runtime API command may already have deleted the entry.
             let _ = (self.make)(Deed::Withdrawal(map.clone(), token)).await;
         }
     }
 }
 
-/// Says which record proves a name: to people, and in the returned text to programs that can make it.
+/// Logs the TXT record that a `dns-01` challenge requires, and returns the `acme deploy` event for
+/// external programs.
 fn announce(certificate: &str, challenge: &Challenge, print: &str, told: &[(&str, String)]) -> String {
     let Challenge { name, token, authorization, .. } = challenge;
     let record = encode(&Sha256::digest(format!("{token}.{print}")));

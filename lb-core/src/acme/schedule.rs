@@ -10,7 +10,7 @@ const MAX_RETRY_AFTER: i64 = 7 * 86_400;
 /// already due, as with a clock that is far ahead.
 const MIN_INTERVAL: (i64, i64) = (60, 86_400);
 
-/// The facts about the current certificate that determine its renewal.
+/// Properties of the current certificate that determine when it is renewed.
 pub(super) struct Current<'a> {
     pub(super) validity: (i64, i64),
     pub(super) names: &'a [String],

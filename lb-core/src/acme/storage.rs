@@ -1,4 +1,4 @@
-//! Writes account keys and certificates to disk, so that a restart orders nothing.
+//! Writes account keys and certificates to disk, so that a restart does not trigger new orders.
 
 use super::{Certificate, Section, lock};
 use crate::privileged::{self, Operation};

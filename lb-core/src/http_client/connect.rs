@@ -58,7 +58,7 @@ pub(super) async fn open(settings: &Settings, url: &Url, request: &Request<'_>) 
                 return Err(format!("cannot resolve '{}'", url.host));
             }
         }
-        // A rejected certificate does not get better by retrying.
+        // Retrying does not help after a TLS failure such as a rejected certificate.
         if matches!(first_error, Some(NotOpened::Session(_))) {
             break;
         }

@@ -37,7 +37,7 @@ pub(crate) struct Settings {
     pub(crate) connect_timeout: Duration,
     /// `httpclient.retries`: further rounds over all addresses after the first has failed.
     pub(crate) retries: u32,
-    /// TLS configuration for requests that bring none of their own.
+    /// Default TLS configuration, for requests that specify none.
     pub(crate) connector: Option<Arc<Connector>>,
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct Request<'a> {
     pub(crate) url: &'a str,
     /// Extra headers. They may hold credentials, so another origin only receives `Content-Encoding`.
     pub(crate) headers: &'a [(&'a str, &'a str)],
-    /// Content type and content.
+    /// Content type and request body.
     pub(crate) body: Option<(&'a str, &'a [u8])>,
     /// TLS configuration for `https` URLs.
     pub(crate) connector: Option<&'a Connector>,

@@ -16,7 +16,8 @@ pub(crate) struct NameSources {
     /// The section named by `httpclient.resolvers.id`.
     pub(crate) resolvers: Option<Arc<Resolvers>>,
     search_domains: Vec<String>,
-    /// Whether the C library gets names that the other sources do not know.
+    /// Whether to fall back to the C library's resolver for names that the other sources cannot
+    /// resolve.
     pub(crate) falls_back_to_libc: bool,
     /// `httpclient.resolvers.prefer`.
     pub(crate) prefer: Lookup,
@@ -60,7 +61,7 @@ impl NameSources {
         }
     }
 
-    /// Returns the addresses of `host`, those of the family that `prefer` names first.
+    /// Returns the addresses of `host`, with the preferred family first.
     pub(super) async fn resolve(&self, host: &str, prefer: Lookup) -> Vec<IpAddr> {
         if let Ok(ip) = host.parse() {
             return vec![ip];

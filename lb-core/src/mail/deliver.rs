@@ -1,4 +1,4 @@
-//! Speaks SMTP (RFC 5321) with one mail server, as HAProxy does: a mail that is refused is lost.
+//! SMTP client (RFC 5321) for email alerts. As in HAProxy, a rejected mail is not retried.
 
 use super::{Mail, Mailbox, Route};
 use crate::connect::{self, Opening};
@@ -6,10 +6,10 @@ use crate::net::{Buffer, Deadline};
 use std::sync::PoisonError;
 use std::time::Instant;
 
-/// Longest answer of a mail server that is read.
+/// Maximum length of an SMTP reply, in bytes.
 const ANSWER: usize = 4096;
 
-/// Starts the task of each mail server on the calling thread's `LocalSet`.
+/// Spawns one delivery task per mail server on the calling thread's `LocalSet`.
 pub(crate) fn drive(mailbox: &Mailbox) {
     let routes = std::mem::take(&mut *mailbox.routes.lock().unwrap_or_else(PoisonError::into_inner));
     for mut route in routes {
@@ -23,7 +23,7 @@ pub(crate) fn drive(mailbox: &Mailbox) {
     }
 }
 
-/// What is awaited, and what is said then.
+/// Returns the SMTP dialogue as pairs of the expected reply code and the command to send next.
 fn dialogue(mail: &Mail, date: &str) -> [(&'static str, String); 7] {
     let Mail { hello, from, to, text } = mail;
     [
@@ -61,7 +61,8 @@ async fn deliver(route: &Route, mail: &Mail) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// True for a whole answer with that code; lines that go on (`250-...`) come before it.
+/// Returns whether `answer` is a complete reply with `code`, skipping continuation lines
+/// (`250-...`). Fails on any other code.
 fn says(answer: &[u8], code: &str) -> Result<bool, &'static str> {
     let mut lines = answer.split_inclusive(|byte| *byte == b'\n').filter(|line| line.ends_with(b"\n"));
     let last = lines.find(|line| line.get(3) != Some(&b'-'));

@@ -1,4 +1,5 @@
-//! Mails about servers that change (manual 3.6 "mailers", 4.2 "email-alert"), sent by the control thread.
+//! Email alerts for server state changes (manual 3.6 "mailers", 4.2 "email-alert"), sent by the
+//! control thread.
 
 pub(crate) mod deliver;
 
@@ -10,14 +11,14 @@ use std::sync::Mutex;
 use std::time::Duration;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// Mails that may wait for one mail server; what comes on top is lost, and the operator is told.
+/// Maximum number of mails queued per mail server. Further mails are dropped with an alert.
 const QUEUE: usize = 64;
-/// `timeout mail` where the file has none.
+/// Default `timeout mail`.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Level where the file has none: alert.
+/// Default `email-alert level`: `alert`.
 const LEVEL: u8 = 1;
 
-/// Where the mails of one proxy go.
+/// Email alert settings and outgoing queues of one proxy.
 #[derive(Debug)]
 pub struct Mailbox {
     proxy: String,
@@ -29,7 +30,7 @@ pub struct Mailbox {
     routes: Mutex<Vec<Route>>,
 }
 
-/// A mail server with what waits for it.
+/// A mail server and its queue of pending mails.
 #[derive(Debug)]
 pub(crate) struct Route {
     address: ServerAddress,
@@ -37,7 +38,7 @@ pub(crate) struct Route {
     mails: Receiver<Mail>,
 }
 
-/// A mail: what is said in turn.
+/// An email alert: HELO name, envelope addresses and text.
 #[derive(Clone, Debug)]
 pub(crate) struct Mail {
     hello: String,
@@ -47,7 +48,8 @@ pub(crate) struct Mail {
 }
 
 impl Mailbox {
-    /// The mailbox of a proxy, if it has one; what is wrong is recorded.
+    /// Builds a proxy's mailbox if it has email alerts. Configuration errors are recorded in
+    /// `context`.
     pub(crate) fn compile(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Self> {
         let alert = &proxy.email_alert;
         let title = |text: &str| format!("'email-alert' : {text} (proxy '{}').", proxy.name);
@@ -93,7 +95,8 @@ impl Mailbox {
         })
     }
 
-    /// Sends a text of a level (0 emerg to 7 debug) to all mail servers, later. Never waits.
+    /// Queues `text` for all mail servers if `level` (0 emerg to 7 debug) is severe enough. Never
+    /// blocks.
     pub(crate) fn post(&self, level: u8, text: &str) {
         if level > self.level {
             return;
