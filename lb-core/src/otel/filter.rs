@@ -1,4 +1,4 @@
-//! A `filter opentelemetry`, compiled.
+//! The compiled form of `filter opentelemetry`.
 
 use super::Event;
 use super::names::Names;
@@ -16,32 +16,32 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;
 
-/// A filter.
+/// A compiled `filter opentelemetry` directive.
 #[derive(Debug)]
 pub struct Filter {
-    /// `id`.
+    /// The filter's `id` argument.
     pub(crate) id: String,
-    /// Of 2^32 streams, how many are traced at most; none: each.
+    /// `rate-limit` as the number of traced streams per 2^32; `None` traces all.
     rate: Option<u32>,
     /// `option hard-errors`.
     pub(super) hard: bool,
-    /// The scopes of each event.
+    /// Scopes to run, indexed by event.
     scopes: Box<[Vec<Scope>]>,
-    /// How often a quiet stream is looked at.
+    /// Interval between idle timeout events on an inactive stream.
     pub(super) idle: Option<Duration>,
     pub(super) names: Arc<Names>,
     pub(super) sampler: Sampler,
     pub(super) queue: Queue,
-    /// Where errors are told.
+    /// Logger for tracing errors.
     pub(super) logger: Option<Logger>,
-    /// The variable that has the id of the stream, where any expression reads variables.
+    /// Variable that receives the stream's UUID. Set only if the configuration reads variables.
     pub(super) uuid: Option<VarKey>,
-    /// What the control thread needs to know.
+    /// Export settings for the control thread.
     outlet: Arc<Outlet>,
 }
 
 impl Filter {
-    /// Compiles a filter of the section that `context` is for; errors are recorded.
+    /// Compiles a filter for the current proxy section. Errors are recorded in `context`.
     pub(crate) fn compile<'a>(
         line: &'a Otel,
         setup: Setup,
@@ -86,7 +86,8 @@ impl Filter {
         }
     }
 
-    /// Compiles the scopes of a group for a rule; none: there is no such group.
+    /// Compiles the scopes of a group for an `otel-group` rule. Returns `None` if the group does
+    /// not exist.
     pub(crate) fn group<'a>(
         &self,
         line: &'a Otel,
@@ -99,12 +100,12 @@ impl Filter {
         Some(group.scopes.iter().filter_map(compile).collect())
     }
 
-    /// Whether the stream that begins is traced (`rate-limit`).
+    /// Decides whether to trace a new stream (`rate-limit`).
     pub(super) fn takes_next(&self) -> bool {
         self.rate.is_none_or(|rate| rate > fastrand::u32(..))
     }
 
-    /// What it does, for operators.
+    /// Returns a one-line status summary for operators.
     pub(crate) fn status(&self) -> String {
         let counts = &self.queue.counts;
         let (sent, dropped) = (counts.sent.load(Relaxed), counts.dropped.load(Relaxed));
@@ -120,7 +121,7 @@ impl Filter {
         self.scopes.get(event as usize).map_or(&[], |scopes| scopes)
     }
 
-    /// What sends its spans, for the first who asks.
+    /// Returns the export settings and the queue's receiver. Only the first call gets them.
     pub(super) fn outlet(&self) -> Option<(Arc<Outlet>, super::queue::End)> {
         Some((Arc::clone(&self.outlet), self.queue.end()?))
     }

@@ -1,8 +1,9 @@
-//! `filter opentelemetry`: traces of requests and sessions.
+//! `filter opentelemetry`: tracing of requests and sessions.
 //!
-//! A [`Filter`] is compiled from the line's files: scopes for each event, where spans go, and which traces are recorded. An exchange that is traced
-//! has [`Traces`], in which events and rules run scopes: spans begin, are told something, and end. Spans that have ended wait in a queue of
-//! their filter, from which [`deliver`] sends them on the control thread.
+//! A [`Filter`] is compiled from the directive's files: the scopes for each event, the exporter and
+//! the sampler. A traced exchange holds [`Traces`], in which events and rules run scopes that
+//! start, annotate and end spans. Ended spans go to their filter's queue, from which [`deliver`]
+//! exports them on the control thread.
 
 pub(crate) mod deliver;
 mod encode;

@@ -1,17 +1,18 @@
-//! Names of spans, attributes and events, as numbers: a span that is sent to another thread carries no text that the file has.
+//! Interns the names of spans, attributes and events, so that spans sent between threads carry no
+//! configuration strings.
 
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// The number of a name.
+/// Index of an interned name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Name(u32);
 
-/// The names of a filter. They are looked up when its files are compiled, and when spans are written.
+/// A filter's interned names, accessed when its files are compiled and when spans are encoded.
 #[derive(Debug, Default)]
 pub(super) struct Names(Mutex<Vec<Arc<str>>>);
 
 impl Names {
-    /// The number of a name, known or new.
+    /// Returns the index of `name`, interning it if it is new.
     pub(super) fn number(&self, name: &str) -> Name {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let known = names.iter().position(|known| **known == *name);
@@ -22,13 +23,13 @@ impl Names {
         Name(u32::try_from(number).unwrap_or(u32::MAX))
     }
 
-    /// All of them.
+    /// Returns a snapshot of all interned names.
     pub(super) fn list(&self) -> List {
         List(self.0.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
 }
 
-/// Names as they were at some moment.
+/// Snapshot of the interned names.
 #[derive(Debug)]
 pub(super) struct List(Vec<Arc<str>>);
 

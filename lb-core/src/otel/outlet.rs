@@ -1,28 +1,28 @@
-//! Where the spans of a filter go.
+//! Export settings of a tracing filter.
 
 use super::names::Names;
 use super::setup::{Exporter, Pace};
 use crate::tls::Connector;
 use std::sync::Arc;
 
-/// What whoever sends the spans has to know.
+/// Everything the export task needs to encode and send a filter's spans.
 #[derive(Debug)]
 pub(crate) struct Outlet {
     /// The filter's `id`.
     pub(super) id: String,
     pub(super) names: Arc<Names>,
-    /// `scope_name`.
+    /// Instrumentation scope name (`scope_name`).
     pub(super) scope: String,
-    /// `resources`.
+    /// Resource attributes (`resources`).
     pub(super) resources: Vec<(String, String)>,
     pub(super) exporter: Exporter,
-    /// For a server that is spoken to by TLS.
+    /// TLS configuration for an `https` collector.
     pub(super) connector: Option<Arc<Connector>>,
     pub(super) pace: Pace,
 }
 
 impl Outlet {
-    /// Who gets the spans, as messages name it.
+    /// Returns the collector URL or file path, for log messages.
     pub(super) fn target(&self) -> String {
         match &self.exporter {
             Exporter::Http(http) => http.url.clone(),

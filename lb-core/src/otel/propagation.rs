@@ -1,40 +1,41 @@
-//! What spans tell each other across processes: W3C Trace Context (`traceparent`, `tracestate`) and W3C Baggage.
+//! Context propagation between processes: W3C Trace Context (`traceparent`, `tracestate`) and W3C
+//! Baggage.
 
 use crate::http::{HeaderKey, Headers};
 
-/// Longest `tracestate` that goes on; W3C asks for 512 bytes at least.
+/// Maximum length of a propagated `tracestate`; W3C requires at least 512 bytes.
 const STATE: usize = 1024;
-/// Longest `baggage` that goes on (W3C Baggage 3.3.2).
+/// Maximum length of a propagated `baggage` (W3C Baggage 3.3.2).
 const BAGGAGE: usize = 8192;
 
-/// The place of a span in its trace, and what goes on with it.
+/// A span context: trace and span ids, flags and the data propagated with them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Context {
     pub(super) trace: u128,
     pub(super) span: u64,
-    /// The trace is recorded.
+    /// Whether the trace is sampled.
     pub(super) sampled: bool,
     /// The trace id is random (flag 0x02 of W3C Trace Context level 2).
     pub(super) random: bool,
-    /// `tracestate`, as it came.
+    /// The `tracestate` value as received.
     pub(super) state: Vec<u8>,
-    /// `baggage`: `key=value` with commas between, values encoded.
+    /// The `baggage` value: comma-separated `key=value` pairs with percent-encoded values.
     pub(super) baggage: Vec<u8>,
 }
 
-/// The headers of a prefix.
+/// Names of the headers that carry a context, for one prefix.
 #[derive(Debug)]
 pub(super) struct Carrier {
     parent: HeaderKey,
     state: HeaderKey,
     baggage: HeaderKey,
-    /// The names are those of W3C, which others may have set.
+    /// Whether these are the standard W3C header names, which other components may also set.
     is_plain: bool,
 }
 
 impl Carrier {
-    /// Headers are called `PREFIX-traceparent` and so on; a prefix that begins with a dash only names the context, and the headers
-    /// have the names of W3C.
+    /// Uses the headers `PREFIX-traceparent` and so on. A prefix that starts with a dash only names
+    /// the context, and the standard W3C headers are used.
     pub(super) fn new(prefix: &str) -> Self {
         let is_plain = prefix.starts_with('-');
         let key = |name: &str| {
@@ -44,7 +45,8 @@ impl Carrier {
         Self { parent: key("traceparent"), state: key("tracestate"), baggage: key("baggage"), is_plain }
     }
 
-    /// Reads the context that a message has; none: it has none, or more than one.
+    /// Extracts the context from `headers`. Returns `None` unless there is exactly one valid
+    /// `traceparent`.
     pub(super) fn extract(&self, headers: &Headers) -> Option<Context> {
         let mut parents = headers.values(&self.parent);
         let (parent, None) = (parents.next()?, parents.next()) else { return None };
@@ -56,13 +58,13 @@ impl Carrier {
         Some(Context { state: join(&self.state, STATE), baggage: join(&self.baggage, BAGGAGE), ..context })
     }
 
-    /// Bytes that [`Self::inject`] may add.
+    /// Returns the number of bytes that [`Self::inject`] may add.
     pub(super) fn size(&self, context: &Context) -> usize {
         let names = self.parent.name().len() + self.state.name().len() + self.baggage.name().len();
         names + TEXT + context.state.len() + context.baggage.len()
     }
 
-    /// Tells of a span, in the place of what the message said before.
+    /// Writes `context` to the headers, replacing any previous context.
     pub(super) fn inject(&self, context: &Context, headers: &mut Headers) {
         headers.set(&self.parent, &text(context));
         headers.remove(&self.state);
@@ -74,7 +76,8 @@ impl Carrier {
         }
     }
 
-    /// Takes out the headers of a context that is over. Those of W3C stay: they are for whoever comes next.
+    /// Removes the prefixed headers of a finished context. Standard W3C headers are kept for the
+    /// next hop.
     pub(super) fn remove(&self, headers: &mut Headers) {
         if !self.is_plain {
             for key in [&self.parent, &self.state, &self.baggage] {
@@ -84,10 +87,10 @@ impl Carrier {
     }
 }
 
-/// Length of a `traceparent`.
+/// Length of a version 00 `traceparent`.
 const TEXT: usize = 55;
 
-/// `00-TRACE-SPAN-FLAGS`.
+/// Formats a `traceparent`: `00-TRACE-SPAN-FLAGS`.
 fn text(context: &Context) -> [u8; TEXT] {
     const DIGITS: &[u8; 16] = b"0123456789abcdef";
     let mut text = [b'-'; TEXT];
@@ -103,7 +106,7 @@ fn text(context: &Context) -> [u8; TEXT] {
     text
 }
 
-/// Reads a `traceparent`, also of later versions, which may say more behind it.
+/// Parses a `traceparent`. Later versions are accepted and may have additional fields.
 fn parse(text: &[u8]) -> Option<Context> {
     let number = |from: usize, count: usize| {
         let digits = text.get(from..from + count)?;
@@ -133,7 +136,7 @@ fn parse(text: &[u8]) -> Option<Context> {
     })
 }
 
-/// Sets an item of `baggage`; what would make it too long is left out.
+/// Sets a `baggage` entry, unless the result would exceed the length limit.
 pub(super) fn put_baggage(baggage: &mut Vec<u8>, key: &str, value: &[u8]) {
     let key_of =
         |item: &[u8]| item.split(|byte| *byte == b'=').next().unwrap_or_default().trim_ascii().to_vec();
@@ -150,7 +153,7 @@ pub(super) fn put_baggage(baggage: &mut Vec<u8>, key: &str, value: &[u8]) {
     }
 }
 
-/// Text in which only letters, digits and a few signs stand for themselves.
+/// Percent-encodes everything except letters, digits and a few safe characters.
 fn encoded(text: &[u8]) -> Vec<u8> {
     const DIGITS: &[u8; 16] = b"0123456789ABCDEF";
     let mut out = Vec::with_capacity(text.len());

@@ -1,4 +1,4 @@
-//! Spans on their way from traffic threads to the control thread.
+//! Queue that carries ended spans from traffic threads to the control thread.
 
 use super::setup::Pace;
 use super::span::Span;
@@ -7,31 +7,31 @@ use std::sync::{Arc, Mutex, PoisonError};
 use tokio::sync::Notify;
 use tokio::sync::mpsc::{Receiver, Sender, channel};
 
-/// What became of spans.
+/// Counters of exported and dropped spans.
 #[derive(Debug, Default)]
 pub(super) struct Counts {
     pub(super) sent: AtomicU64,
-    /// Those that found the queue full, and those that nobody wanted.
+    /// Spans lost to a full queue or rejected by the collector.
     pub(super) dropped: AtomicU64,
 }
 
-/// The end that traffic threads have. It never waits.
+/// Sending half of the span queue, used by traffic threads. Never blocks.
 #[derive(Debug)]
 pub(super) struct Queue {
     spans: Sender<Span>,
-    /// With so few free places the other end is woken.
+    /// Remaining capacity at which the export task is woken.
     low: usize,
     bell: Arc<Notify>,
     pub(super) counts: Arc<Counts>,
-    /// Until the control thread takes it.
+    /// The receiver, until the control thread takes it.
     end: Mutex<Option<Receiver<Span>>>,
 }
 
-/// The other end.
+/// Receiving half of the span queue.
 #[derive(Debug)]
 pub(super) struct End {
     pub(super) spans: Receiver<Span>,
-    /// Rings when it is worth not to wait any longer.
+    /// Notified when enough spans are queued to export without further delay.
     pub(super) bell: Arc<Notify>,
     pub(super) counts: Arc<Counts>,
 }
@@ -39,12 +39,12 @@ pub(super) struct End {
 impl Queue {
     pub(super) fn new(pace: Pace) -> Self {
         let (spans, end) = channel(pace.queue);
-        // A whole batch, or half of all that may wait.
+        // Wake the exporter at a full batch or at half the capacity, whichever is smaller.
         let low = pace.queue - pace.batch.min(pace.queue.div_ceil(2));
         Self { spans, low, bell: Arc::default(), counts: Arc::default(), end: Mutex::new(Some(end)) }
     }
 
-    /// Sends a span on its way; where there is no room, it is counted and forgotten.
+    /// Enqueues a span, or drops and counts it if the queue is full.
     pub(super) fn put(&self, span: Span) {
         if self.spans.try_send(span).is_err() {
             self.counts.dropped.fetch_add(1, Relaxed);
@@ -54,12 +54,12 @@ impl Queue {
         }
     }
 
-    /// How many wait.
+    /// Returns the number of queued spans.
     pub(super) fn len(&self) -> usize {
         self.spans.max_capacity() - self.spans.capacity()
     }
 
-    /// The other end, for the first who asks.
+    /// Takes the receiving half. Only the first call gets it.
     pub(super) fn end(&self) -> Option<End> {
         let spans = self.end.lock().unwrap_or_else(PoisonError::into_inner).take()?;
         Some(End { spans, bell: Arc::clone(&self.bell), counts: Arc::clone(&self.counts) })

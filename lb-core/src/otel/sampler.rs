@@ -1,28 +1,30 @@
-//! Which traces are recorded.
+//! Trace sampling.
 
-/// Decides for each span that begins.
+/// Decides whether a new span is sampled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Sampler {
     /// `always_on`.
     On,
     /// `always_off`.
     Off,
-    /// `trace_id_ratio_based`: traces whose random part is not below this number.
+    /// `trace_id_ratio_based`: samples traces whose id's random bits are at or above this
+    /// threshold.
     Ratio(u64),
-    /// `parent_based`: as the parent; the other decides where there is none.
+    /// `parent_based`: follows the parent's decision, and uses the inner sampler for root spans.
     Parent(Box<Sampler>),
 }
 
-/// The random part of a trace's id, by which everybody decides alike (OpenTelemetry: "Probability Sampling").
+/// Number of random bits in a trace id, from which all participants derive the same decision
+/// (OpenTelemetry, "Probability Sampling").
 const RANDOM: u32 = 56;
 
 impl Sampler {
-    /// A part of all traces, from 0.0 to 1.0.
+    /// Creates a sampler for a fraction of all traces, from 0.0 to 1.0.
     pub(super) fn ratio(ratio: f64) -> Self {
         Self::Ratio(((1.0 - ratio) * (1_u64 << RANDOM) as f64) as u64)
     }
 
-    /// Whether a span of a trace is recorded; `parent`: whether the one above it is.
+    /// Returns whether to sample a span of `trace`. `parent` is the parent span's decision, if any.
     pub(super) fn takes(&self, trace: u128, parent: Option<bool>) -> bool {
         match self {
             Self::On => true,

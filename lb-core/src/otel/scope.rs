@@ -1,4 +1,5 @@
-//! A scope, compiled: what it asks, reads, begins, tells and ends.
+//! Compiled `otel-scope` sections: a condition, the contexts to extract, and the spans to start,
+//! annotate and finish.
 
 use super::Event;
 use super::names::{Name, Names};
@@ -14,18 +15,18 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
-/// A scope.
+/// A compiled `otel-scope` section.
 #[derive(Debug)]
 pub(crate) struct Scope {
     pub(super) condition: Option<Condition>,
-    /// Some span of it is the root of a trace.
+    /// Whether any span of this scope is marked `root`.
     pub(super) has_root: bool,
     pub(super) contexts: Box<[(Name, Arc<Carrier>)]>,
     pub(super) spans: Box<[Line]>,
     pub(super) finish: Box<[Finish]>,
 }
 
-/// A `span` line with what stands below it.
+/// A `span` directive and the directives that apply to it.
 #[derive(Debug)]
 pub(super) struct Line {
     pub(super) name: Name,
@@ -38,20 +39,20 @@ pub(super) struct Line {
     pub(super) inject: Box<[Carrier]>,
 }
 
-/// Which spans and contexts end.
+/// Selects the spans and contexts that `finish` ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finish {
-    /// `*`.
+    /// `*`: all of them.
     All,
-    /// `*req*`, `*res*`.
+    /// `*req*` or `*res*`: those started on the request or response side.
     Of(OtelSide),
     Named(Name),
 }
 
-/// What samples come to.
+/// Expression for the value of an attribute, event, baggage entry or status.
 #[derive(Debug)]
 pub(super) enum Text {
-    /// One, which keeps its type.
+    /// A single sample, which keeps its type.
     One(Expr),
     Joined(Box<[Expr]>),
     Format(Format),
@@ -74,7 +75,7 @@ impl Text {
         })
     }
 
-    /// The value now; none: there is no sample.
+    /// Evaluates to a typed value, or `None` if the sample is missing.
     pub(super) fn value(&self, exchange: &Exchange) -> Option<Value> {
         match self {
             Self::One(expr) => Some(match expr.eval(exchange)? {
@@ -86,7 +87,7 @@ impl Text {
         }
     }
 
-    /// The same, as text in any case.
+    /// Evaluates to text, or `None` if a single sample is missing.
     pub(super) fn text(&self, exchange: &Exchange) -> Option<Vec<u8>> {
         let mut text = Vec::new();
         match self {
@@ -102,7 +103,7 @@ impl Text {
     }
 }
 
-/// Where the samples stand that an event asks for.
+/// Returns the sample fetch context in which an event's expressions are evaluated.
 pub(super) fn place(event: Event) -> Place {
     match (event.side(), event.has_headers()) {
         (OtelSide::Request, true) => Place::HttpRequestBackend,
@@ -114,7 +115,8 @@ pub(super) fn place(event: Event) -> Place {
 }
 
 impl Scope {
-    /// Compiles a scope for a place; `acls` are those of its filter. On errors, records them and gives none.
+    /// Compiles a scope for `place` with the filter's `acls`. On errors, records them and returns
+    /// `None`.
     pub(super) fn compile<'a>(
         scope: &'a OtelScope,
         acls: &'a [Acl],
@@ -122,7 +124,7 @@ impl Scope {
         context: &mut Context<'a>,
         place: Place,
     ) -> Option<Self> {
-        // A name of the scope hides that of the filter, and that one the proxy's.
+        // The scope's ACLs shadow the filter's, which shadow the proxy's.
         let outer = context.acls.clone();
         let compiled = std::mem::take(&mut context.compiled_acls);
         let reads_http = context.reads_http;
@@ -136,7 +138,7 @@ impl Scope {
         let made = Self::build(scope, names, context, place);
         context.acls = outer;
         context.compiled_acls = compiled;
-        // A trace has nobody wait for a request.
+        // Tracing must not make the proxy wait for an HTTP request.
         context.reads_http = reads_http;
         made
     }
@@ -146,7 +148,7 @@ impl Scope {
             Some(condition) => Some(Condition::compile(condition, context, place)?),
             None => None,
         };
-        // All of them first: each has its own errors.
+        // Compile every span before failing, so that all errors are reported.
         let spans: Vec<Option<Line>> =
             scope.spans.iter().map(|span| Line::compile(span, names, context, place)).collect();
         let finish = scope.finish.iter().map(|name| match name.as_str() {

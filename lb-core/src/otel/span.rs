@@ -1,27 +1,28 @@
-//! A span: what it is told while it is open, and what is sent of it.
+//! Span data, collected while the span is open and then exported.
 
 use super::names::Name;
 use super::propagation::Context;
 use haproxy_cfg_parser::model::{OtelSide, OtelStatus};
 use std::time::{SystemTime, UNIX_EPOCH};
 
-/// Bytes that attributes, events and links of one span may take together. What comes then is counted and left out.
+/// Size limit in bytes for a span's attributes, events and links together. Any excess is dropped
+/// and counted.
 const ROOM: usize = 64 << 10;
-/// Bytes that each of these takes beside its texts.
+/// Fixed overhead charged per attribute, event or link, in bytes.
 const EACH: usize = 32;
 
-/// Nanoseconds since 1970.
+/// Returns the current time in nanoseconds since 1970.
 pub(super) fn now() -> u64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since.as_nanos()).unwrap_or(u64::MAX)
 }
 
-/// A value of an attribute.
+/// An attribute value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
     Bool(bool),
     Int(i64),
-    /// Text as it came, of any encoding.
+    /// Raw bytes in any encoding.
     Text(Vec<u8>),
 }
 
@@ -31,7 +32,7 @@ impl Value {
     }
 }
 
-/// Something that happened while a span was open.
+/// A timestamped span event.
 #[derive(Debug)]
 pub(super) struct Moment {
     pub(super) name: Name,
@@ -39,26 +40,26 @@ pub(super) struct Moment {
     pub(super) attributes: Vec<(Name, Value)>,
 }
 
-/// A span.
+/// An OpenTelemetry span.
 #[derive(Debug)]
 pub(super) struct Span {
     pub(super) name: Name,
-    /// Its own place in its trace, and what goes on to its children.
+    /// This span's ids and the data propagated to its children.
     pub(super) context: Context,
-    /// The span above it; 0: none.
+    /// Id of the parent span; 0 for a root span.
     pub(super) parent: u64,
-    /// The side of the stream on which it began.
+    /// The side of the stream on which the span started.
     pub(super) side: OtelSide,
-    /// Nanoseconds since 1970.
+    /// Start time in nanoseconds since 1970.
     pub(super) began: u64,
     pub(super) ended: u64,
     pub(super) attributes: Vec<(Name, Value)>,
     pub(super) events: Vec<Moment>,
-    /// Traces and spans.
+    /// Trace id and span id of each linked span.
     pub(super) links: Vec<(u128, u64)>,
     pub(super) status: OtelStatus,
     pub(super) description: Vec<u8>,
-    /// Attributes, events and links that found no room.
+    /// Numbers of attributes, events and links dropped because of the size limit.
     pub(super) dropped: [u32; 3],
     room: usize,
 }
@@ -82,7 +83,8 @@ impl Span {
         }
     }
 
-    /// Takes room; false, and it is counted by its `kind`: there is not as much.
+    /// Reserves `size` bytes of the span's budget. If they do not fit, increments `dropped[kind]`
+    /// and returns `false`.
     fn takes(&mut self, size: usize, kind: usize) -> bool {
         let left = self.room.checked_sub(size);
         match left {
@@ -92,7 +94,7 @@ impl Span {
         left.is_some()
     }
 
-    /// Sets an attribute; a later value takes the place of an earlier one.
+    /// Sets an attribute, replacing any previous value.
     pub(super) fn attribute(&mut self, key: Name, value: Value) {
         if !self.takes(value.size(), 0) {
             return;
@@ -103,7 +105,7 @@ impl Span {
         }
     }
 
-    /// Adds to the event of that name and moment, which begins with its first attribute.
+    /// Adds an attribute to the event with this name and time, creating the event if necessary.
     pub(super) fn event(&mut self, name: Name, key: Name, value: Vec<u8>, at: u64) {
         let value = Value::Text(value);
         if !self.takes(value.size(), 1) {

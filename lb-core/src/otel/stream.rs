@@ -1,4 +1,4 @@
-//! The traces of an exchange: which filters take part, and the moments at which their scopes run.
+//! Connects tracing to an exchange: selects the filters and fires the events that run their scopes.
 
 use super::span::now;
 use super::trace::{Here, Trace};
@@ -12,16 +12,16 @@ use std::sync::Arc;
 use std::task;
 use std::time::{Duration, Instant};
 
-/// The traces of an exchange, one for each filter that takes part.
+/// The traces of an exchange, one per participating filter.
 #[derive(Debug)]
 pub struct Traces {
     all: Vec<Trace>,
-    /// Events that there were, a bit for each.
+    /// Bit set of the events fired so far.
     passed: u32,
     idle: Option<Idle>,
 }
 
-/// When a quiet stream is looked at.
+/// Timer for idle timeout events.
 #[derive(Debug)]
 struct Idle {
     every: Duration,
@@ -29,7 +29,7 @@ struct Idle {
     deadline: Deadline,
 }
 
-/// An event is among those that there were.
+/// Returns whether `event` is in the bit set `passed`.
 fn is_in(passed: u32, event: Event) -> bool {
     passed >> event as u32 & 1 == 1
 }
@@ -41,7 +41,7 @@ impl Traces {
 }
 
 impl Exchange {
-    /// Has filters trace it from here on, those that their `rate-limit` lets.
+    /// Starts tracing this exchange with those `filters` whose `rate-limit` admits it.
     pub(crate) fn trace(&mut self, filters: &[Arc<Filter>]) {
         let chosen: Vec<Trace> =
             filters.iter().filter(|filter| filter.takes_next()).map(Trace::new).collect();
@@ -58,7 +58,7 @@ impl Exchange {
         }
     }
 
-    /// Runs the scopes of events, where it is traced.
+    /// Fires `events` if this exchange is traced.
     #[inline]
     pub(crate) fn passes(&mut self, events: &[Event]) {
         if self.traces.is_some() {
@@ -66,7 +66,7 @@ impl Exchange {
         }
     }
 
-    /// The rules for HTTP of one side come next.
+    /// Fires the events that precede the frontend's or backend's HTTP request rules.
     #[inline]
     pub(crate) fn passes_to_rules(&mut self) {
         if self.traces.is_some() {
@@ -77,7 +77,7 @@ impl Exchange {
         }
     }
 
-    /// There is a connection to a server, be it the second.
+    /// Fires the server connection events, once per exchange even if it reconnects.
     #[inline]
     pub(crate) fn passes_to_server(&mut self) {
         if self.traces.as_ref().is_some_and(|traces| !traces.has(Event::ServerSessionStart)) {
@@ -98,7 +98,7 @@ impl Exchange {
         self.traces = Some(traces);
     }
 
-    /// Runs scopes for a rule of that kind, if their filter traces it.
+    /// Runs `scopes` for a rule of the given kind, if `filter` traces this exchange.
     pub(crate) fn run_scopes(&mut self, filter: &Arc<Filter>, scopes: &[Scope], kind: Kind) {
         let Some(mut traces) = self.traces.take() else { return };
         let side = if kind.is_response() { OtelSide::Response } else { OtelSide::Request };
@@ -108,7 +108,7 @@ impl Exchange {
         self.traces = Some(traces);
     }
 
-    /// Goes on with a backend, whose filters begin here.
+    /// Fires the backend selection events and starts the backend's filters.
     #[inline]
     pub(crate) fn trace_backend(&mut self) {
         if self.traces.is_some() || self.backend.as_ref().is_some_and(|backend| !backend.filters.is_empty()) {
@@ -140,7 +140,7 @@ impl Exchange {
         self.passes(&[Event::BackendTcpRequest]);
     }
 
-    /// Ends its traces: the last events, and what is open then.
+    /// Fires the final events and ends all open spans.
     #[inline]
     pub(crate) fn end_traces(&mut self) {
         if self.traces.is_some() {
@@ -154,7 +154,7 @@ impl Exchange {
         let has = |event| is_in(passed, event);
         let is_whole = matches!(self.termination.cause, Cause::Normal | Cause::Local);
         let (answered, is_http) = (has(Event::ServerSessionStart), !self.has_no_request());
-        // Whoever was refused or answered by lb itself wanted no server.
+        // A request that lb denied or answered itself does not count as an unavailable server.
         let unserved = !answered
             && (has(Event::ProcessServerRulesRequest) || self.backend.is_none() && self.status() == 503);
         let last = [
@@ -173,14 +173,14 @@ impl Exchange {
         self.traces = None;
     }
 
-    /// Forgets its traces: the connection goes on as another stream, which is traced anew.
+    /// Discards the traces, because the connection continues as a new stream with its own traces.
     pub(crate) fn forget_traces(&mut self) {
         for trace in self.traces.take().iter_mut().flat_map(|traces| &mut traces.all) {
             trace.forget();
         }
     }
 
-    /// Looks at a stream that waits, in which something has moved at that moment for the last time (`idle-timeout`).
+    /// Polls the `idle-timeout` timer of a waiting stream whose last activity was at `moved`.
     #[inline]
     pub(crate) fn beat(&mut self, cx: &mut task::Context<'_>, moved: Instant) {
         if self.traces.as_ref().is_some_and(|traces| traces.idle.is_some()) {
@@ -190,7 +190,7 @@ impl Exchange {
 
     #[inline(never)]
     fn look(&mut self, cx: &mut task::Context<'_>, moved: Instant) {
-        // Twice where it is time: the second look has the task woken for the next.
+        // If the timer has fired, a second pass registers the waker for the next deadline.
         for _ in 0..2 {
             let Some(idle) = self.traces.as_mut().and_then(|traces| traces.idle.as_mut()) else { return };
             idle.deadline.after(idle.last.max(moved), Some(idle.every));

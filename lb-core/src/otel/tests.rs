@@ -1,4 +1,4 @@
-//! Filters from their files to the spans of an exchange.
+//! Tests of tracing filters, from their configuration files to the resulting spans.
 #![allow(clippy::unwrap_used, clippy::panic)]
 
 use super::span::{Span, Value};
@@ -14,7 +14,8 @@ use std::sync::Arc;
 
 const REQUEST: &[u8] = b"GET /a?b HTTP/1.1\r\nhost: h\r\ntraceparent: 00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01\r\ntracestate: a=1\r\n\r\n";
 
-/// A frontend with a filter that has these scopes, after `more` lines of the proxy and of the instrumentation.
+/// Compiles a frontend whose filter has `scopes`. `more` holds extra lines for the proxy and for
+/// the instrumentation section.
 fn compile(scopes: &str, more: (&str, &str), sampler: &str) -> Result<Arc<Frontend>, Vec<Diagnostic>> {
     let folder = std::env::temp_dir().join(format!("lb-otel-{}", fastrand::u64(..)));
     fs::create_dir(&folder).unwrap();
@@ -50,7 +51,7 @@ fn compile(scopes: &str, more: (&str, &str), sampler: &str) -> Result<Arc<Fronte
     frontend
 }
 
-/// An exchange that is traced by scopes.
+/// A traced exchange with its filter and span receiver.
 struct Traced {
     filter: Arc<Filter>,
     exchange: Exchange,
@@ -71,7 +72,7 @@ impl Traced {
         Self { filter, exchange, end }
     }
 
-    /// Spans that have ended, by their names.
+    /// Drains the ended spans and pairs them with their names.
     fn ended(&mut self) -> Vec<(String, Span)> {
         let names = self.filter.names.list();
         std::iter::from_fn(|| self.end.spans.try_recv().ok())

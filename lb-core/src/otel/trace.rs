@@ -1,4 +1,4 @@
-//! The trace that a filter makes of an exchange: spans and contexts, and what scopes do with them.
+//! Runs scopes against the spans and contexts of one filter's trace.
 
 use super::names::Name;
 use super::propagation::{Carrier, Context, put_baggage};
@@ -11,29 +11,29 @@ use crate::rule::Kind;
 use haproxy_cfg_parser::model::OtelSide;
 use std::sync::Arc;
 
-/// A filter at work on an exchange.
+/// One filter's trace of an exchange.
 #[derive(Debug)]
 pub(super) struct Trace {
     pub(super) filter: Arc<Filter>,
     state: State,
 }
 
-/// What has become of the exchange so far.
+/// The open spans and extracted contexts of a trace.
 #[derive(Debug, Default)]
 struct State {
-    /// Nothing more is done.
+    /// Set once tracing is disabled for the rest of the exchange.
     is_off: bool,
     spans: Vec<Span>,
     contexts: Vec<(Name, Context, OtelSide, Arc<Carrier>)>,
 }
 
-/// Where and when scopes run.
+/// Stream side and time at which scopes run.
 #[derive(Clone, Copy)]
 pub(super) struct Here {
     pub(super) side: OtelSide,
-    /// Headers of that side can be read and changed.
+    /// Whether that side's HTTP headers are available to read and modify.
     pub(super) has_headers: bool,
-    /// Nanoseconds since 1970.
+    /// Time in nanoseconds since 1970.
     pub(super) at: u64,
 }
 
@@ -42,24 +42,24 @@ impl Trace {
         Self { filter: Arc::clone(filter), state: State::default() }
     }
 
-    /// Runs the scopes that the filter has for an event.
+    /// Runs the filter's scopes for `event`.
     pub(super) fn pass(&mut self, event: Event, here: Here, exchange: &mut Exchange) {
         self.state.run(&self.filter, self.filter.scopes(event), here, exchange);
     }
 
-    /// Runs scopes of the filter.
+    /// Runs the given scopes, for an `otel-group` rule.
     pub(super) fn run(&mut self, scopes: &[Scope], here: Here, exchange: &mut Exchange) {
         self.state.run(&self.filter, scopes, here, exchange);
     }
 
-    /// Forgets what is open.
+    /// Discards all open spans without exporting them.
     pub(super) fn forget(&mut self) {
         self.state.spans.clear();
     }
 }
 
 impl State {
-    /// Runs scopes, each if its condition holds.
+    /// Runs each scope whose condition holds.
     fn run(&mut self, filter: &Filter, scopes: &[Scope], here: Here, exchange: &mut Exchange) {
         let mut rootless = false;
         for scope in scopes {
@@ -72,7 +72,7 @@ impl State {
                 rootless |= scope.has_root;
             }
         }
-        // A trace whose root is not wanted has no other spans either.
+        // If the root span's condition fails, the whole trace is skipped.
         self.is_off |= rootless && self.spans.is_empty();
     }
 
@@ -103,7 +103,7 @@ impl State {
         }
     }
 
-    /// Where a span or context of that name stands.
+    /// Returns the context of the open span or extracted context called `name`.
     fn context(&self, name: Name) -> Option<&Context> {
         let span = self.spans.iter().find(|span| span.name == name).map(|span| &span.context);
         span.or_else(|| {
@@ -111,7 +111,7 @@ impl State {
         })
     }
 
-    /// The number of an open span; one that is not open begins.
+    /// Returns the index of the named span, starting it if it is not open.
     fn open(&mut self, filter: &Filter, line: &Line, here: Here) -> Option<usize> {
         if let Some(at) = self.spans.iter().position(|span| span.name == line.name) {
             return Some(at);
@@ -134,7 +134,8 @@ impl State {
         Some(self.spans.len() - 1)
     }
 
-    /// Begins a span if there is none of the name, and tells it what the scope says.
+    /// Starts the span if necessary and applies its baggage, links, attributes, events, status and
+    /// injections.
     fn tell(&mut self, filter: &Filter, line: &Line, here: Here, exchange: &mut Exchange) {
         let Some(at) = self.open(filter, line, here) else { return };
         let links: Vec<(u128, u64)> =
@@ -145,7 +146,7 @@ impl State {
                 put_baggage(&mut span.context.baggage, key, &value);
             }
         }
-        // What is not recorded needs to know no more.
+        // An unsampled span only needs its context.
         if span.context.sampled {
             links.into_iter().for_each(|to| span.link(to));
             for (key, text) in &line.attributes {
@@ -199,7 +200,7 @@ impl State {
         }
     }
 
-    /// Something cannot be done: it is logged, and with `option hard-errors` the last that is done for the exchange.
+    /// Logs a tracing error. With `option hard-errors`, also stops tracing this exchange.
     #[cold]
     fn fail(&mut self, filter: &Filter, text: impl FnOnce() -> String) {
         self.is_off |= filter.hard;
@@ -210,7 +211,7 @@ impl State {
 }
 
 impl Drop for Trace {
-    /// Ends what is open still, however the exchange has ended.
+    /// Ends any open spans, regardless of how the exchange ended.
     fn drop(&mut self) {
         if !self.state.spans.is_empty() {
             let at = now();
@@ -219,7 +220,7 @@ impl Drop for Trace {
     }
 }
 
-/// Ends a span, and has it sent if its trace is recorded.
+/// Ends a span and queues it for export if it is sampled.
 fn send(filter: &Filter, mut span: Span, at: u64) {
     if span.context.sampled {
         span.ended = at.max(span.began);

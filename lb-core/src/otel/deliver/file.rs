@@ -1,4 +1,4 @@
-//! Spans in files: a line of JSON for each batch.
+//! File exporter: writes one line of JSON per batch.
 
 use super::Failure;
 use crate::otel::encode::encode;
@@ -9,11 +9,11 @@ use jiff::Zoned;
 use std::fs::OpenOptions;
 use std::io::{self, Write};
 
-/// The file that is written, by its number.
+/// The current output file and its rotation number.
 #[derive(Debug, Default)]
 pub(super) struct Files {
     number: u64,
-    /// The name without its number, which changes with the date, and the bytes written under it.
+    /// File name with the date expanded but not the number, the bytes written, and the open file.
     open: Option<(String, u64, std::fs::File)>,
 }
 
@@ -36,7 +36,7 @@ impl Files {
             Some((name, written, _)) if *name == now && !is_full(*written) => None,
             Some((name, ..)) if *name == now => {
                 self.number = (self.number + 1) % file.files;
-                // The oldest gives way.
+                // Overwrite the oldest file.
                 Some(true)
             }
             _ => Some(false),
@@ -60,7 +60,7 @@ impl Files {
     }
 }
 
-/// A pattern with the parts of the date put in; `%N`, the number of the file, stays.
+/// Expands the date placeholders in a file name pattern, leaving `%N` (the file number) in place.
 fn named(pattern: &str, now: &Zoned) -> String {
     let (mut name, mut letters) = (String::with_capacity(pattern.len() + 16), pattern.chars());
     while let Some(letter) = letters.next() {

@@ -1,4 +1,4 @@
-//! OTLP over HTTP.
+//! OTLP/HTTP exporter.
 
 use super::Failure;
 use crate::http_client::{Request, Response};
@@ -50,7 +50,7 @@ fn rejected_spans(response: &Response) -> Option<u64> {
         let count = body.get("partialSuccess")?.get("rejectedSpans")?;
         return count.as_u64().or_else(|| count.as_str()?.parse().ok());
     }
-    // Both are field 1 of their message, which encoders write first.
+    // `partial_success` and `rejected_spans` are both field 1, which encoders write first.
     let (_, partial_success) = varint(response.body.strip_prefix(&[0x0a])?)?;
     varint(partial_success.strip_prefix(&[0x08])?).map(|(count, _)| count)
 }
@@ -62,7 +62,7 @@ fn varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     Some((digits.iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f)), rest))
 }
 
-/// A body in the form of gzip (RFC 1952).
+/// Compresses `body` in gzip format (RFC 1952).
 fn gzip(body: &[u8]) -> Vec<u8> {
     let mut out = vec![0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
     out.reserve(body.len() / 2 + 64);

@@ -1,4 +1,4 @@
-//! Sends spans on the control thread: a task for each filter.
+//! Exports spans on the control thread, with one task per filter.
 
 mod file;
 mod http;
@@ -19,25 +19,25 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 
-/// From one attempt to the next where nobody takes spans, at first and at last.
+/// Initial and maximum delay between export retries.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(500), Duration::from_secs(5));
-/// How long the last spans may take when the process ends.
+/// Time allowed for exporting the remaining spans at shutdown.
 const LAST_WORDS: Duration = Duration::from_secs(1);
 
 /// Limit on the delay that a collector may request.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(300);
 
-/// Why spans were not taken.
+/// Reason why an export failed.
 enum Failure {
-    /// Nobody was there, or had time: the same is sent again.
+    /// The destination is unreachable or temporarily unavailable; the batch is retried.
     Unreached(String),
     /// The collector is overloaded and requests this delay before the next attempt.
     Throttled(String, Duration),
-    /// They are not wanted as they are.
+    /// The collector rejected the batch permanently.
     Refused(String),
 }
 
-/// The tasks of all filters.
+/// The export tasks of all tracing filters.
 pub(crate) struct Tasks {
     running: Vec<JoinHandle<()>>,
     ends: watch::Sender<bool>,
@@ -50,7 +50,8 @@ impl Default for Tasks {
 }
 
 impl Tasks {
-    /// Starts the tasks of a plan's filters on the calling thread's `LocalSet`. A task ends when its filter is gone and all is sent.
+    /// Spawns export tasks for a plan's filters on the calling thread's `LocalSet`. A task ends
+    /// once its filter is dropped and its queue is empty.
     pub(crate) fn serve(&mut self, plan: &Plan) {
         self.running.retain(|task| !task.is_finished());
         for filter in filters(plan) {
@@ -61,7 +62,7 @@ impl Tasks {
         }
     }
 
-    /// Has all that waits sent, which may take a moment and no longer.
+    /// Flushes the queued spans, within a short timeout.
     pub(crate) async fn finish(self) {
         self.ends.send_replace(true);
         let all = async {
@@ -72,13 +73,13 @@ impl Tasks {
         let _ = timeout(LAST_WORDS, all).await;
     }
 
-    /// There is none.
+    /// Returns whether there are no export tasks.
     pub(crate) fn is_empty(&self) -> bool {
         self.running.is_empty()
     }
 }
 
-/// The filters of a plan; one of a `listen` section comes twice.
+/// Returns a plan's filters. Those of a `listen` section appear twice.
 fn filters(plan: &Plan) -> Vec<Arc<super::Filter>> {
     let of_frontends = plan.frontends.iter().flat_map(|frontend| frontend.filters.iter().cloned());
     let of_backends = plan.backends.load();
@@ -86,14 +87,14 @@ fn filters(plan: &Plan) -> Vec<Arc<super::Filter>> {
     of_frontends.chain(of_backends).collect()
 }
 
-/// A plan has something to send.
+/// Returns whether the plan has any tracing filter.
 pub(crate) fn is_needed(plan: &Plan) -> bool {
     !filters(plan).is_empty()
 }
 
-/// Waits until the process ends.
+/// Waits for shutdown.
 async fn ended(ends: &mut watch::Receiver<bool>) {
-    // An error means that nobody is left who could say so.
+    // An error means that the sender was dropped, which also signals shutdown.
     let _ = ends.wait_for(|ends| *ends).await;
 }
 
@@ -102,11 +103,11 @@ struct Task {
     end: End,
     ends: watch::Receiver<bool>,
     files: Files,
-    /// Spans that are being sent.
+    /// The spans being exported.
     batch: Vec<Span>,
-    /// The operator knows that nobody takes them.
+    /// Whether the current export failure has been logged.
     is_told: bool,
-    /// Spans lost so far that the operator knows of.
+    /// Number of dropped spans already reported in the log.
     known: u64,
 }
 
@@ -141,7 +142,8 @@ impl Task {
         }
     }
 
-    /// Takes what waits, as much as goes at once. True: the filter is gone, and nothing more will come.
+    /// Fills the batch from the queue. Returns `true` if the filter was dropped and the queue is
+    /// empty.
     fn gather(&mut self) -> bool {
         while self.batch.len() < self.outlet.pace.batch {
             match self.end.spans.try_recv() {
@@ -153,7 +155,7 @@ impl Task {
         false
     }
 
-    /// Sends the batch, as often as it takes; when the process ends, once more.
+    /// Exports the batch, retrying temporary failures. At shutdown, makes one last attempt.
     async fn send(&mut self) {
         let (mut pause, mut is_last) = (PAUSE.0, false);
         loop {
@@ -193,7 +195,7 @@ impl Task {
         self.batch.clear();
     }
 
-    /// Tells, once, that nobody takes the spans.
+    /// Logs an export failure, once per outage.
     fn tell(&mut self, why: &str) {
         if !std::mem::replace(&mut self.is_told, true) {
             let Outlet { id, pace, .. } = &*self.outlet;
@@ -205,7 +207,7 @@ impl Task {
         }
     }
 
-    /// Tells that they are taken again, and how many were lost meanwhile.
+    /// Logs a recovery from export failures and the number of spans dropped.
     fn taken(&mut self) {
         let dropped = self.end.counts.dropped.load(Relaxed);
         let lost = dropped - self.known;

@@ -1,4 +1,4 @@
-//! OTLP in JSON: ids in hexadecimal digits, numbers of 64 bits as text.
+//! OTLP JSON encoding: ids are hexadecimal, and 64-bit integers are strings.
 
 use super::{Batch, KIND, code, resources};
 use crate::otel::span::{Span, Value};
@@ -87,7 +87,7 @@ struct KeyValue<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "camelCase")]
-#[allow(clippy::enum_variant_names)] // OTLP's names
+#[allow(clippy::enum_variant_names)] // the names are defined by OTLP
 enum Any<'a> {
     StringValue(Cow<'a, str>),
     BoolValue(bool),
@@ -113,7 +113,7 @@ pub(super) fn write(batch: &Batch<'_>) -> Vec<u8> {
     let scope_spans = [ScopeSpans { scope: Scope { name: &batch.outlet.scope }, spans }];
     let resource_spans =
         [ResourceSpans { resource: Resource { attributes: resource.collect() }, scope_spans }];
-    // Texts and numbers alone cannot fail to be written.
+    // Serialising strings and numbers cannot fail.
     serde_json::to_vec(&Request { resource_spans }).unwrap_or_default()
 }
 

@@ -1,4 +1,4 @@
-//! Spans as a request of OTLP (`ExportTraceServiceRequest`), in both of its forms.
+//! Encodes spans as an OTLP `ExportTraceServiceRequest`, in JSON or protobuf.
 
 mod json;
 mod protobuf;
@@ -9,7 +9,7 @@ use super::setup::Encoding;
 use super::span::Span;
 use haproxy_cfg_parser::model::OtelStatus;
 
-/// What is written: spans, and what holds for all of them.
+/// The spans to encode and their shared metadata.
 struct Batch<'a> {
     outlet: &'a Outlet,
     names: List,
@@ -22,20 +22,20 @@ impl Batch<'_> {
     }
 }
 
-/// The attribute that every service has.
+/// The mandatory `service.name` resource attribute with its default value.
 const SERVICE: (&str, &str) = ("service.name", "unknown_service");
 
-/// What spans are of, with a name for the service if the file gives none.
+/// Returns the resource attributes, adding the default `service.name` if none is configured.
 fn resources(outlet: &Outlet) -> impl Iterator<Item = (&str, &str)> {
     let named = outlet.resources.iter().any(|(key, _)| key == SERVICE.0);
     let own = outlet.resources.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     own.chain((!named).then_some(SERVICE))
 }
 
-/// `SPAN_KIND_SERVER`, which all spans are, as in HAProxy.
+/// `SPAN_KIND_SERVER`, used for all spans as in HAProxy.
 const KIND: u8 = 2;
 
-/// A status by its number in OTLP.
+/// Returns the OTLP status code.
 fn code(status: OtelStatus) -> u8 {
     match status {
         OtelStatus::Ignore | OtelStatus::Unset => 0,
@@ -44,7 +44,7 @@ fn code(status: OtelStatus) -> u8 {
     }
 }
 
-/// Writes a request.
+/// Encodes `spans` as an export request.
 pub(super) fn encode(outlet: &Outlet, spans: &[Span], encoding: Encoding) -> Vec<u8> {
     let batch = Batch { outlet, names: outlet.names.list(), spans };
     match encoding {

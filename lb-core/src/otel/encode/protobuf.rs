@@ -1,14 +1,14 @@
-//! OTLP in binary: the fields of `opentelemetry/proto/trace/v1/trace.proto`, by their numbers.
+//! OTLP protobuf encoding, with the field numbers of `opentelemetry/proto/trace/v1/trace.proto`.
 
 use super::{Batch, KIND, code, resources};
 use crate::otel::names::Name;
 use crate::otel::span::{Span, Value};
 
-/// A message that is being written.
+/// Buffer for a protobuf message under construction.
 #[derive(Default)]
 struct Message(Vec<u8>);
 
-/// How a field is written (the last three bits of its key).
+/// Protobuf wire types, stored in the low three bits of a field's tag.
 const NUMBER: u64 = 0;
 const FIXED64: u64 = 1;
 const BYTES: u64 = 2;
@@ -27,7 +27,7 @@ impl Message {
         self.varint(field << 3 | form);
     }
 
-    /// A number; 0 is what is read where there is none.
+    /// Writes a varint field, unless it has the default value 0.
     fn number(&mut self, field: u64, value: u64) {
         if value != 0 {
             self.key(field, NUMBER);
@@ -51,7 +51,7 @@ impl Message {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Text, which must be UTF-8; none is read where there is none.
+    /// Writes a string field as valid UTF-8, unless it is empty.
     fn text(&mut self, field: u64, text: &[u8]) {
         if !text.is_empty() {
             self.bytes(field, String::from_utf8_lossy(text).as_bytes());
@@ -64,12 +64,12 @@ impl Message {
         self.bytes(field, &inner.0);
     }
 
-    /// A `KeyValue`.
+    /// Writes a `KeyValue` message.
     fn attribute(&mut self, field: u64, key: &str, value: &Value) {
         self.message(field, |pair| {
             pair.text(1, key.as_bytes());
             pair.message(2, |any| match value {
-                // One of several fields is written even where it is 0 or empty.
+                // A `oneof` member is written even if it is 0 or empty.
                 Value::Text(text) => any.bytes(1, String::from_utf8_lossy(text).as_bytes()),
                 Value::Bool(value) => {
                     any.key(2, NUMBER);

@@ -1,4 +1,4 @@
-//! The two forms of one batch.
+//! Tests the JSON and protobuf encodings of the same batch.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -10,7 +10,7 @@ use haproxy_cfg_parser::model::OtelSide;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// An outlet, and a span with one of everything.
+/// Returns export settings and a span that uses every field.
 fn batch() -> (Outlet, Span) {
     let names = Arc::new(Names::default());
     let context = Context {
@@ -84,7 +84,8 @@ fn json_is_otlps() {
     assert_eq!(json, expected);
 }
 
-/// Read by `opentelemetry-proto` for Python, which found in it what the test of JSON has.
+/// The expected bytes were decoded with Python's `opentelemetry-proto` and match the JSON test's
+/// content.
 #[test]
 fn binary_is_as_it_was_checked() {
     let (outlet, span) = batch();

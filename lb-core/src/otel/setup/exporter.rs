@@ -1,56 +1,57 @@
-//! Exporters: who gets the spans, and in which form.
+//! Exporter settings: the destination and encoding of spans.
 
 use super::{Fields, Findings, Node, Value};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Who gets the spans.
+/// Destination of exported spans.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Exporter {
     Http(Http),
     File(File),
 }
 
-/// `otlp_http`.
+/// Settings of an `otlp_http` exporter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Http {
-    /// `endpoint`.
+    /// Collector URL (`endpoint`).
     pub(crate) url: String,
-    /// `content_type`.
+    /// Request encoding (`content_type`).
     pub(crate) encoding: Encoding,
-    /// `timeout`.
+    /// Time limit per export request (`timeout`).
     pub(crate) timeout: Duration,
-    /// `http_headers`.
+    /// Extra request headers (`http_headers`).
     pub(crate) headers: Vec<(String, String)>,
-    /// `compression: gzip`.
+    /// Whether `compression: gzip` is set.
     pub(crate) gzip: bool,
-    /// `ssl_insecure_skip_verify`.
+    /// Whether to skip certificate verification (`ssl_insecure_skip_verify`).
     pub(crate) trusts: bool,
-    /// `ssl_ca_cert_path`; none: the system's authorities.
+    /// CA file (`ssl_ca_cert_path`); `None` uses the system's CAs.
     pub(crate) authority: Option<String>,
 }
 
-/// How spans are written.
+/// OTLP encoding of exported spans.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Encoding {
     Json,
     Protobuf,
 }
 
-/// `otlp_file` and `ostream`: a line of JSON for each batch.
+/// Settings of an `otlp_file` or `ostream` exporter, which writes one line of JSON per batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct File {
-    /// The path, in which `%` and a letter stand for a part of the date, or for the number of the file.
+    /// Output path. In a pattern, `%` placeholders expand to parts of the date or the file number.
     pub(crate) path: PathBuf,
-    /// The parts of the date are to be put in.
+    /// Whether `path` is a pattern with placeholders.
     pub(crate) is_pattern: bool,
-    /// `file_size`: the next file begins behind so many bytes; 0: never.
+    /// `file_size`: size in bytes at which to rotate; 0 disables rotation.
     pub(crate) size: u64,
-    /// `rotate_size`: so many files are kept.
+    /// `rotate_size`: number of files to keep.
     pub(crate) files: u64,
 }
 
-/// What `otlp_http` has that is about its library's threads and connections.
+/// `otlp_http` settings that tune the OpenTelemetry library's threads and connections, which lb
+/// ignores.
 const HTTP_INSIDE: &[&str] = &[
     "thread_name",
     "background_thread_wait_for",
@@ -70,7 +71,7 @@ const HTTP_UNBUILT: &[&str] = &[
     "ssl_cipher_suite",
 ];
 
-/// Reads the exporter of the traces. None: it is none that lb has.
+/// Parses the trace exporter. Returns `None` if its type is missing or unsupported.
 pub(super) fn read(node: &Node, findings: &mut Findings) -> Option<Exporter> {
     let mut fields = Fields::new(node, "the exporter", findings);
     let (kind, line) = fields.kind()?;
@@ -156,7 +157,7 @@ fn http(fields: &mut Fields<'_, '_>) -> Http {
     }
 }
 
-/// `http_headers`.
+/// Parses and validates `http_headers`.
 fn headers(fields: &mut Fields<'_, '_>) -> Vec<(String, String)> {
     let Some(node) = fields.node("http_headers") else { return Vec::new() };
     let mut headers = Vec::new();

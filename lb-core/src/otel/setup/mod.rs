@@ -1,4 +1,5 @@
-//! The file that says where spans go: exporters, samplers, processors and providers, which the signal `traces` names.
+//! Parses the OpenTelemetry YAML file: the exporter, sampler, processor and provider that the
+//! `traces` signal refers to.
 
 mod exporter;
 mod tree;
@@ -10,26 +11,26 @@ use haproxy_cfg_parser::Severity;
 use std::time::Duration;
 use tree::{Node, Value};
 
-/// What a file says of traces.
+/// Tracing settings from the YAML file.
 #[derive(Debug)]
 pub(crate) struct Setup {
-    /// `scope_name`.
+    /// Instrumentation scope name (`scope_name`).
     pub(crate) scope: String,
-    /// `resources` of the provider.
+    /// The provider's resource attributes (`resources`).
     pub(crate) resources: Vec<(String, String)>,
     pub(crate) exporter: Exporter,
     pub(crate) sampler: Sampler,
     pub(crate) pace: Pace,
 }
 
-/// How spans are gathered before they are sent.
+/// Batching settings of the span processor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Pace {
-    /// Most spans that wait.
+    /// Maximum number of queued spans.
     pub(crate) queue: usize,
-    /// Most spans that are sent at once.
+    /// Maximum number of spans per export.
     pub(crate) batch: usize,
-    /// How long they wait at most.
+    /// Maximum time that a span waits before export.
     pub(crate) delay: Duration,
 }
 
@@ -38,13 +39,13 @@ impl Pace {
     const SINGLE: Self = Self { batch: 1, ..Self::BATCH };
 }
 
-/// Something about a file: how grave it is, the line, and the text.
+/// A diagnostic for the YAML file: severity, line number and message.
 pub(crate) type Finding = (Severity, u32, String);
 
-/// Reads a file.
+/// Parses the YAML file and returns the settings with any diagnostics.
 ///
 /// # Errors
-/// It cannot be used; what is wrong is among the findings.
+/// The settings are `None` if the file is unusable; the diagnostics give the reasons.
 pub(crate) fn read(bytes: &[u8]) -> (Option<Setup>, Vec<Finding>) {
     let mut findings = Findings::default();
     let root = match str::from_utf8(bytes) {
@@ -69,7 +70,7 @@ impl Findings {
         self.0.push((Severity::Alert, line, text.into()));
     }
 
-    /// A word that changes nothing here.
+    /// Records a notice about a setting that has no effect in lb.
     fn idle(&mut self, line: u32, text: impl Into<String>) {
         self.0.push((Severity::Notice, line, text.into()));
     }
@@ -106,7 +107,7 @@ fn setup(root: &Node, findings: &mut Findings) -> Option<Setup> {
         for (entry, line, _) in
             entries.iter().filter(|(entry, ..)| name.is_none_or(|(name, _)| name != entry))
         {
-            // Samplers may be named by others.
+            // Unreferenced samplers may be delegates of other samplers.
             if section != "samplers" {
                 findings.idle(
                     *line,
@@ -140,11 +141,11 @@ fn setup(root: &Node, findings: &mut Findings) -> Option<Setup> {
 }
 
 impl Node {
-    /// The entries of a map; an error, and none, if it is something else.
+    /// Returns the entries of a map. For any other node, records an error and returns none.
     fn map(&self, findings: &mut Findings) -> &[(String, u32, Node)] {
         match &self.value {
             Value::Map(map) => map,
-            // An empty place.
+            // A YAML null counts as an empty map.
             Value::Text(text) if matches!(text.as_str(), "" | "~" | "null") => &[],
             _ => {
                 findings.wrong(self.line, "keys with values are expected here");
@@ -153,7 +154,7 @@ impl Node {
         }
     }
 
-    /// Keys with values: a list with one key in each of its entries, or a map.
+    /// Returns the key-value pairs of a map, or of a list of single-key maps.
     fn pairs(&self, findings: &mut Findings) -> Vec<&(String, u32, Node)> {
         match &self.value {
             Value::List(list) => list.iter().flat_map(|entry| entry.map(findings)).collect(),
@@ -161,14 +162,14 @@ impl Node {
         }
     }
 
-    /// The entries of a section of the file.
+    /// Returns the entries of a top-level section.
     fn section(&self, name: &str, findings: &mut Findings) -> &[(String, u32, Node)] {
         let Value::Map(map) = &self.value else { return &[] };
         map.iter().find(|(key, ..)| key == name).map_or(&[], |(.., node)| node.map(findings))
     }
 }
 
-/// The fields of an entry, each of which is asked for or told of.
+/// Reader for an entry's fields that tracks which were used, so that unknown keys can be reported.
 struct Fields<'a, 'f> {
     title: String,
     line: u32,
@@ -188,7 +189,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         self.entries.iter().find(|(key, ..)| key == name).map(|(.., node)| node)
     }
 
-    /// A text, a number or a boolean, with its line. An empty one counts as none.
+    /// Returns a scalar field and its line number. An empty value counts as absent.
     fn text(&mut self, name: &'static str) -> Option<(&'a str, u32)> {
         let node = self.node(name)?;
         match &node.value {
@@ -201,7 +202,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         }
     }
 
-    /// A number from `least` on, or what holds without one.
+    /// Returns an integer field that must be at least `least`, or `default` if it is absent.
     fn number(&mut self, name: &'static str, default: usize, least: usize) -> usize {
         let Some((text, line)) = self.text(name) else { return default };
         match text.parse() {
@@ -225,7 +226,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         }
     }
 
-    /// The type of an entry that must have one.
+    /// Returns the mandatory `type` field.
     fn kind(&mut self) -> Option<(&'a str, u32)> {
         let kind = self.text("type");
         if kind.is_none() {
@@ -234,7 +235,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         kind
     }
 
-    /// Words that tune a library that lb does without.
+    /// Accepts, with a notice, settings that tune a library that lb does not use.
     fn pass_over(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line, _)) = self.entries.iter().find(|(key, ..)| key == name) {
@@ -244,7 +245,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         }
     }
 
-    /// Words that would change what is sent, and how.
+    /// Rejects unsupported settings that would change the exported data or its transport.
     fn refuse(&mut self, names: &[&'static str]) {
         for name in names {
             if let Some((_, line)) = self.text(name) {
@@ -253,7 +254,7 @@ impl<'a, 'f> Fields<'a, 'f> {
         }
     }
 
-    /// Tells of all that nobody has asked for.
+    /// Reports every key that was not read as unknown.
     fn finish(self) {
         for (key, line, _) in self.entries.iter().filter(|(key, ..)| !self.asked.contains(&key.as_str())) {
             self.findings.wrong(*line, format!("unknown key '{key}' of {}", self.title));
@@ -300,10 +301,10 @@ fn pace(processor: &Node, findings: &mut Findings) -> Pace {
     pace
 }
 
-/// Most spans that may be allowed to wait.
+/// Upper limit for `max_queue_size`.
 const QUEUE: usize = 1 << 20;
 
-/// A sampler by its name, or by its type where others name it so.
+/// Builds the sampler called `name`. A delegate may also be `always_on` or `always_off` directly.
 fn sampler_of(name: &str, root: &Node, depth: usize, findings: &mut Findings) -> Sampler {
     let entry = root.section("samplers", findings).iter().find(|(entry, ..)| entry == name);
     let Some((_, line, node)) = entry else {

@@ -1,4 +1,4 @@
-//! Setups from their text to what is read of them, and to what is wrong.
+//! Tests of the YAML file's parsing and diagnostics.
 #![allow(clippy::unwrap_used)]
 
 use super::*;
@@ -124,7 +124,7 @@ fn samplers_may_not_run_in_circles() {
 }
 
 proptest::proptest! {
-    /// Files of pieces that YAML is made of, and of any text.
+    /// Parsing never panics on random YAML fragments or arbitrary text.
     #[test]
     fn no_file_is_too_odd_to_be_judged(
         pieces in proptest::collection::vec(

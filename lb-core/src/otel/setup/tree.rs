@@ -1,14 +1,14 @@
-//! A YAML file as a tree whose every part knows its line.
+//! Parses YAML into a tree whose nodes carry line numbers.
 
 use saphyr_parser::{Event, Parser, Span};
 use std::collections::HashMap;
 
-/// Most parts of a file, those counted again that aliases repeat.
+/// Maximum number of nodes in a file, after expanding aliases.
 const MOST: usize = 20_000;
-/// Deepest nesting.
+/// Maximum nesting depth.
 const DEEPEST: usize = 32;
 
-/// A part of a file.
+/// A YAML node and its line number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Node {
     pub(super) line: u32,
@@ -17,14 +17,14 @@ pub(super) struct Node {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Value {
-    /// A text, a number or a boolean, as written.
+    /// A scalar, exactly as written.
     Text(String),
     List(Vec<Node>),
-    /// Keys with their lines.
+    /// Map entries: key, the key's line number, and value.
     Map(Vec<(String, u32, Node)>),
 }
 
-/// A list or map that is not complete.
+/// A list or map that is still being parsed.
 struct Open {
     node: Node,
     /// The key whose value comes next.
@@ -32,17 +32,17 @@ struct Open {
     anchor: usize,
 }
 
-/// What is wrong, and in which line.
+/// A parse error: line number and message.
 pub(super) type Wrong = (u32, String);
 
 fn line(span: &Span) -> u32 {
     u32::try_from(span.start.line()).unwrap_or(u32::MAX)
 }
 
-/// Reads the one document of a file.
+/// Parses a file that contains exactly one YAML document.
 ///
 /// # Errors
-/// The text is no YAML, or more than a setup needs.
+/// Fails on invalid YAML, or if the size or depth limit is exceeded.
 pub(super) fn read(text: &str) -> Result<Node, Wrong> {
     let mut open: Vec<Open> = Vec::new();
     let mut named: HashMap<usize, (Node, usize)> = HashMap::new();
@@ -97,7 +97,7 @@ pub(super) fn read(text: &str) -> Result<Node, Wrong> {
     whole.ok_or((1, "it is empty".into()))
 }
 
-/// Puts a part into the one around it.
+/// Appends a node to its parent list or map.
 fn add(parent: &mut Open, node: Node) -> Result<(), Wrong> {
     match (&mut parent.node.value, parent.key.take()) {
         (Value::List(list), _) => list.push(node),
@@ -116,7 +116,7 @@ fn add(parent: &mut Open, node: Node) -> Result<(), Wrong> {
     Ok(())
 }
 
-/// How many texts a part has.
+/// Returns the number of nodes in a subtree, including map keys.
 fn size(node: &Node) -> usize {
     match &node.value {
         Value::Text(_) => 1,
