@@ -1,4 +1,4 @@
-//! OCSP responses that are asked for anew before they are old (manual 3.12.1 "ocsp-update").
+//! Refreshes OCSP responses before they expire (manual 3.12.1 "ocsp-update").
 
 use crate::http_client::Request;
 use crate::log::{Logger, of_process};
@@ -11,17 +11,17 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::task::JoinHandle;
 
-/// Gives a response in DER to the certificate that it is about.
+/// Callback that installs a DER-encoded OCSP response for the certificate it covers.
 pub(crate) type Maker = Rc<dyn Fn(Vec<u8>) -> Result<(), String>>;
 
-/// Syslog's level of what is told.
+/// Syslog level of the update messages.
 const NOTICE: u8 = 5;
-/// The longest pause between two looks at what is due.
+/// Maximum interval between scans for due updates, in seconds.
 const PAUSE: i64 = 60;
 /// Limit on the size of a response, in bytes.
 const MAX_RESPONSE: usize = 1 << 20;
 
-/// The task of a plan's store.
+/// Background task that refreshes the OCSP responses of a plan's certificate store.
 #[derive(Default)]
 pub(crate) struct Task {
     generation: Option<u64>,
@@ -29,7 +29,7 @@ pub(crate) struct Task {
 }
 
 impl Task {
-    /// Starts the task of a plan, and ends that of the one before.
+    /// Starts the update task for `plan` and aborts the previous plan's task.
     pub(crate) fn serve(&mut self, plan: &Plan, make: &Maker) {
         if self.generation.replace(plan.generation) == Some(plan.generation) {
             return;
@@ -74,7 +74,7 @@ async fn keep(store: Weak<Store>, logger: Option<Logger>, make: Maker) {
     }
 }
 
-/// Asks for a response and puts it in place; else the number of what has failed, and why.
+/// Fetches, verifies and installs an OCSP response. Fails with an outcome code and the reason.
 async fn update(store: &Store, due: &Update, make: &Maker) -> Result<(), (u8, String)> {
     let answer = Request::post(&due.url, "application/ocsp-request", &due.request).send(MAX_RESPONSE).await;
     let answer = answer.map_err(|why| (2, why))?;

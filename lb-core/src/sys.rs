@@ -1,4 +1,4 @@
-//! The only room of this crate that may hold `unsafe`.
+//! System calls and TLS library bindings. The only module of this crate that may use `unsafe`.
 #![allow(unsafe_code)]
 
 #[cfg(feature = "aws-lc")]
@@ -24,35 +24,38 @@ use std::cell::Cell;
 use std::io;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 
-/// The time for which a thread runs before [`yield_at`] has it offer its processor, in nanoseconds.
+/// CPU time a thread must use before the handler installed by [`yield_at`] yields, in nanoseconds.
 pub(crate) const TURN: i64 = 100_000;
 
-/// Has a thread that gets this signal offer its processor to others, where it has run for [`TURN`] since it last did: a signal that came
-/// while others ran must not take the thread's next turn as well.
+/// Installs a handler for `signal` that yields the CPU if the thread has run for [`TURN`] since it
+/// last yielded. The minimum keeps a signal that arrived while the thread was descheduled from
+/// costing it the next time slice too.
 pub(crate) fn yield_at(signal: Signal) -> nix::Result<()> {
     thread_local!(static RUN: Cell<i64> = const { Cell::new(0) });
     extern "C" fn leave(_: libc::c_int) {
         if run_time() - RUN.get() >= TURN {
-            // SAFETY: it takes nothing, and on Linux never fails, so that it leaves `errno` alone.
+            // SAFETY: `sched_yield` takes no arguments and never fails on Linux, so `errno` is
+            // preserved.
             unsafe { libc::sched_yield() };
             RUN.set(run_time());
         }
     }
     let action = SigAction::new(SigHandler::Handler(leave), SaFlags::SA_RESTART, SigSet::empty());
-    // SAFETY: the handler makes system calls that handlers of signals may make, and touches a number of its thread, which is there from
-    // the thread's first moment to the last.
+    // SAFETY: the handler makes only async-signal-safe system calls and accesses a thread-local
+    // integer that is valid for the thread's whole lifetime.
     unsafe { sigaction(signal, &action) }.map(drop)
 }
 
-/// The time for which this thread has run, in nanoseconds.
+/// Returns the CPU time used by this thread, in nanoseconds.
 fn run_time() -> i64 {
     let mut time = libc::timespec { tv_sec: 0, tv_nsec: 0 };
-    // SAFETY: the kernel writes to `time`, which outlives the call; it knows this clock, so that the call does not fail.
+    // SAFETY: the kernel writes to `time`, which outlives the call. The clock id is supported, so
+    // the call cannot fail.
     unsafe { libc::clock_gettime(libc::CLOCK_THREAD_CPUTIME_ID, &raw mut time) };
     time.tv_sec * 1_000_000_000 + time.tv_nsec
 }
 
-/// What the kernel knows of a TCP connection (`TCP_INFO`); what an older one does not know is zero.
+/// Returns a socket's `TCP_INFO`. Fields that an older kernel lacks are zero.
 pub(crate) fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {
     let mut info = std::mem::MaybeUninit::<libc::tcp_info>::zeroed();
     let mut size = std::mem::size_of::<libc::tcp_info>() as libc::socklen_t;
@@ -66,11 +69,12 @@ pub(crate) fn tcp_info(socket: &impl AsFd) -> io::Result<libc::tcp_info> {
             &raw mut size,
         )
     };
-    // SAFETY: it consists of integers, for which zeroes are values, and the kernel wrote no more than the size.
+    // SAFETY: `tcp_info` holds only integers, so zeroes are valid, and the kernel wrote at most
+    // `size` bytes.
     if done == 0 { Ok(unsafe { info.assume_init() }) } else { Err(io::Error::last_os_error()) }
 }
 
-/// A descriptor that the process inherited, checked to be open.
+/// Borrows an inherited file descriptor after checking that it is open.
 pub(crate) fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
     if fd < 0 {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -81,9 +85,10 @@ pub(crate) fn inherited_fd(fd: i32) -> io::Result<BorrowedFd<'static>> {
     Ok(borrowed)
 }
 
-/// A descriptor that a message has just brought.
+/// Takes ownership of a file descriptor just received through `SCM_RIGHTS`.
 pub(crate) fn own(fd: RawFd) -> OwnedFd {
-    // SAFETY: the kernel made this descriptor for the message's receiver, which is the caller; nobody else has it.
+    // SAFETY: the kernel created this descriptor for the caller, which received the message, so it
+    // has no other owner.
     unsafe { OwnedFd::from_raw_fd(fd) }
 }
 
@@ -122,44 +127,46 @@ pub(crate) fn der_with_trust(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStac
     }
 }
 
-/// Adds a list of revoked certificates to a store.
+/// Adds a certificate revocation list (CRL) to a store.
 pub(crate) fn add_revoked(store: &mut X509StoreBuilderRef, list: &X509CrlRef) -> Result<(), ErrorStack> {
-    // SAFETY: both are alive, and the store counts its own reference to the list.
+    // SAFETY: both pointers are valid, and the store takes its own reference to the CRL.
     let done = unsafe { library::X509_STORE_add_crl(store.as_ptr(), list.as_ptr()) };
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
-/// The content of an extension of the hello that a client has just sent. For callbacks about it alone: later there is none.
+/// Returns the data of a ClientHello extension. Only available during the ClientHello callback.
 pub(crate) fn hello_extension(session: &SslRef, kind: u16) -> Option<&[u8]> {
     let (mut start, mut length) = (std::ptr::null(), 0);
-    // SAFETY: the session is borrowed, and keeps the hello's bytes for as long as its callback may look at them.
+    // SAFETY: the session is borrowed and retains the ClientHello for the duration of the callback.
     let found = unsafe {
         openssl_sys::SSL_client_hello_get0_ext(session.as_ptr(), kind.into(), &raw mut start, &raw mut length)
     };
     match found {
         1 if length == 0 => Some(&[]),
-        // SAFETY: the library has just set both, and they are those of the session's own copy of the hello.
+        // SAFETY: the library has just set `start` and `length` to a range in the session's copy of
+        // the ClientHello.
         1 => Some(unsafe { std::slice::from_raw_parts(start, length) }),
         _ => None,
     }
 }
 
-/// An OCSP certificate id in DER: what responses are found by.
+/// Encodes an OCSP certificate id in DER, the lookup key for OCSP responses.
 pub(crate) fn ocsp_id(id: &::openssl::ocsp::OcspCertIdRef) -> Option<Vec<u8>> {
-    // SAFETY: the id is borrowed; without a place to write to the call only counts.
+    // SAFETY: `id` is borrowed, and with a null buffer the call only computes the length.
     let length = unsafe { library::i2d_OCSP_CERTID(id.as_ptr(), std::ptr::null_mut()) };
     let mut bytes = vec![0; usize::try_from(length).ok().filter(|&length| length > 0)?];
     let mut end = bytes.as_mut_ptr();
-    // SAFETY: there is room for as many bytes as the same call has just counted.
+    // SAFETY: `bytes` has the length that the previous call computed.
     let written = unsafe { library::i2d_OCSP_CERTID(id.as_ptr(), &raw mut end) };
     (written == length).then_some(bytes)
 }
 
-/// An OCSP response as the library prints it.
+/// Formats an OCSP response with the TLS library's `OCSP_RESPONSE_print`.
 pub(crate) fn ocsp_text(response: &::openssl::ocsp::OcspResponseRef) -> Option<String> {
-    /// `BIO_CTRL_INFO`: where the text is.
+    /// `BIO_CTRL_INFO`, which returns the address and length of a memory BIO's data.
     const INFO: libc::c_int = 3;
-    // SAFETY: a buffer of the library's own, which is freed below; the text is copied before.
+    // SAFETY: the memory BIO is owned by this block, and its text is copied before the BIO is
+    // freed.
     unsafe {
         let out = openssl_sys::BIO_new(openssl_sys::BIO_s_mem());
         if out.is_null() {
@@ -177,18 +184,20 @@ pub(crate) fn ocsp_text(response: &::openssl::ocsp::OcspResponseRef) -> Option<S
     }
 }
 
-/// The version of a list of revoked certificates, counted from 0, and the library's number of the algorithm that it is signed with.
+/// Returns a CRL's zero-based version and the NID of its signature algorithm.
 pub(crate) fn revoked_form(list: &X509CrlRef) -> (i64, i32) {
-    // SAFETY: the list is borrowed, and both calls only read a number from it.
+    // SAFETY: the CRL is borrowed, and both calls only read an integer from it.
     unsafe {
         (library::X509_CRL_get_version(list.as_ptr()), library::X509_CRL_get_signature_nid(list.as_ptr()))
     }
 }
 
-/// Types of the extensions in the hello that a client has just sent, two bytes each. For callbacks about it alone.
+/// Returns the ClientHello's extension types, two bytes each. Only available during the ClientHello
+/// callback.
 pub(crate) fn hello_extensions(session: &SslRef) -> Vec<u8> {
     let (mut start, mut length) = (std::ptr::null_mut(), 0);
-    // SAFETY: the session is borrowed; the library sets both to a list that it has made for the caller.
+    // SAFETY: the session is borrowed; the library sets `start` and `length` to an array allocated
+    // for the caller.
     let found = unsafe {
         openssl_sys::SSL_client_hello_get1_extensions_present(
             session.as_ptr(),
@@ -199,7 +208,8 @@ pub(crate) fn hello_extensions(session: &SslRef) -> Vec<u8> {
     if found != 1 || start.is_null() {
         return Vec::new();
     }
-    // SAFETY: the list has that length, is the caller's, and is freed once, after it was copied.
+    // SAFETY: the array has `length` elements, belongs to the caller and is freed once, after the
+    // copy.
     unsafe {
         let types = std::slice::from_raw_parts(start, length);
         let bytes = types.iter().flat_map(|kind| (*kind as u16).to_be_bytes()).collect();
@@ -208,63 +218,65 @@ pub(crate) fn hello_extensions(session: &SslRef) -> Vec<u8> {
     }
 }
 
-/// The version that the hello of a client names, as TLS numbers it. For callbacks about it alone.
+/// Returns the ClientHello's `legacy_version`. Only available during the ClientHello callback.
 pub(crate) fn hello_version(session: &SslRef) -> u16 {
     // SAFETY: the session is borrowed, and the call only reads a number from it.
     unsafe { openssl_sys::SSL_client_hello_get0_legacy_version(session.as_ptr()) as u16 }
 }
 
-/// Cipher suites in the hello that a client has just sent, two bytes each. OpenSSL has them for callbacks about it alone, AWS-LC once
-/// the handshake is over.
+/// Returns the ClientHello's cipher suites, two bytes each. OpenSSL provides them only during the
+/// ClientHello callback, AWS-LC after the handshake.
 pub(crate) fn hello_ciphers(session: &SslRef) -> &[u8] {
     let mut start = std::ptr::null();
-    // SAFETY: the session is borrowed, and keeps the hello's bytes for as long as its callback may look at them.
+    // SAFETY: the session is borrowed and retains the ClientHello for the duration of the callback.
     unsafe {
         let length = openssl_sys::SSL_client_hello_get0_ciphers(session.as_ptr(), &raw mut start);
         if length == 0 || start.is_null() { &[] } else { std::slice::from_raw_parts(start, length) }
     }
 }
 
-/// The random bytes of a session's client and of its server.
+/// Returns the client random and the server random of a TLS session.
 pub(crate) fn randoms(session: &SslRef) -> [Vec<u8>; 2] {
     let read: [unsafe extern "C" fn(_, _, _) -> _; 2] =
         [openssl_sys::SSL_get_client_random, openssl_sys::SSL_get_server_random];
     read.map(|read| {
         let mut bytes = vec![0; 32];
-        // SAFETY: the session is borrowed, and there is room for as many bytes as are asked for.
+        // SAFETY: the session is borrowed, and the call writes at most `bytes.len()` bytes.
         let length = unsafe { read(session.as_ptr(), bytes.as_mut_ptr(), bytes.len()) };
         bytes.truncate(length);
         bytes
     })
 }
 
-/// A certificate's version, counted from 0.
+/// Returns a certificate's zero-based version.
 pub(crate) fn certificate_version(certificate: &X509Ref) -> i32 {
     // SAFETY: the certificate is borrowed, and the call only reads a small number from it.
     unsafe { openssl_sys::X509_get_version(certificate.as_ptr()) as i32 }
 }
 
-/// The authority that the certificate of a session's peer was traced back to.
+/// Returns the root CA of the peer's verified certificate chain.
 pub(crate) fn root(session: &SslRef) -> Option<X509> {
-    // SAFETY: the session is borrowed, and the chain is its own.
+    // SAFETY: the session is borrowed and owns the chain.
     let chain = unsafe { openssl_sys::SSL_get0_verified_chain(session.as_ptr()) };
-    // SAFETY: as above, and it is no null pointer.
+    // SAFETY: the chain is non-null and owned by the borrowed session.
     let chain = (!chain.is_null()).then(|| unsafe { StackRef::<X509>::from_ptr(chain) })?;
     chain.iter().last().map(ToOwned::to_owned)
 }
 
-/// Has a context offer and take these cipher suites of TLS 1.3.
+/// Sets the TLS 1.3 cipher suites of a context.
 pub(crate) fn set_suites(context: &mut SslContextBuilder, list: &str) -> Result<(), ErrorStack> {
     let list = std::ffi::CString::new(list).map_err(|_| ErrorStack::get())?;
-    // SAFETY: the context is borrowed, and the text ends with a zero byte and outlives the call, which copies it.
+    // SAFETY: the context is borrowed, and the string is NUL-terminated and outlives the call,
+    // which copies it.
     let done = unsafe { openssl_sys::SSL_CTX_set_ciphersuites(context.as_ptr(), list.as_ptr()) };
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }
 
-/// Has a context choose among signature algorithms.
+/// Sets the signature algorithms of a context.
 pub(crate) fn set_signatures(context: &mut SslContextBuilder, list: &str) -> Result<(), ErrorStack> {
     let list = std::ffi::CString::new(list).map_err(|_| ErrorStack::get())?;
-    // SAFETY: the context is borrowed, and the text ends with a zero byte and outlives the call, which copies it.
+    // SAFETY: the context is borrowed, and the string is NUL-terminated and outlives the call,
+    // which copies it.
     let done = unsafe { openssl_sys::SSL_CTX_set1_sigalgs_list(context.as_ptr(), list.as_ptr()) };
     if done == 1 { Ok(()) } else { Err(ErrorStack::get()) }
 }

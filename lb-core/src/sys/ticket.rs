@@ -1,15 +1,15 @@
-//! How the library has session tickets sealed by keys that others know as well.
+//! Bindings for protecting TLS session tickets with keys shared between processes.
 
 use super::library::{self, TicketMac};
 use foreign_types::ForeignTypeRef;
 use openssl::cipher_ctx::CipherCtxRef;
 use openssl::ssl::{SslContextBuilder, SslRef};
 
-/// Seals tickets, and opens them.
+/// Provides the keys that encrypt and decrypt session tickets.
 pub(crate) trait Seal {
-    /// Prepares `cipher` and `mac`, which takes a key, for a ticket. Where it is to be sealed, `name` and `start` are to be
-    /// written, else they are the ticket's. Returns 0: nobody knows the key; 1: ready; 2: ready, and the client needs another
-    /// ticket.
+    /// Initialises `cipher` for a ticket and passes the HMAC key to `mac`. If `seals` is set,
+    /// writes the key `name` and the IV `start`; otherwise they come from the ticket. Returns 0 if
+    /// the key is unknown, 1 on success, or 2 if the ticket is valid but must be renewed.
     fn prepare(
         session: &SslRef,
         name: &mut [u8; 16],
@@ -20,8 +20,8 @@ pub(crate) trait Seal {
     ) -> i32;
 }
 
-/// Prepares a ticket, as the library asks for it: with the session, the key's name, the start, the cipher, the seal, and 1 where the
-/// ticket is to be sealed.
+/// The library's ticket key callback. Arguments: session, key name, IV, cipher context, MAC
+/// context, and 1 to encrypt.
 pub(super) type Callback = unsafe extern "C" fn(
     *mut openssl_sys::SSL,
     *mut u8,
@@ -31,7 +31,7 @@ pub(super) type Callback = unsafe extern "C" fn(
     libc::c_int,
 ) -> libc::c_int;
 
-/// Has the tickets of a context's sessions sealed by `S`.
+/// Makes a context protect its session tickets with keys from `S`.
 pub(crate) fn seal_tickets<S: Seal>(context: &mut SslContextBuilder) {
     library::set_ticket_callback(context, prepare::<S>);
 }
@@ -44,9 +44,10 @@ unsafe extern "C" fn prepare<S: Seal>(
     mac: *mut TicketMac,
     seals: libc::c_int,
 ) -> libc::c_int {
-    // SAFETY: the library lends it for this call.
+    // SAFETY: the library passed `mac` to this callback.
     let mut key = |key: &[u8]| unsafe { library::set_ticket_key(mac, key) };
-    // SAFETY: the library lends all of them for this call; both texts have room for 16 bytes, as its manual says.
+    // SAFETY: all pointers are valid for this call, and the library documents 16 bytes each for the
+    // name and IV.
     unsafe {
         S::prepare(
             SslRef::from_ptr(session),

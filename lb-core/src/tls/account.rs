@@ -1,4 +1,4 @@
-//! Keys of ACME accounts and of the certificates that they ask for (RFC 8555 6.2, RFC 7515, RFC 7638).
+//! ACME account keys, JWS signing and certificate requests (RFC 8555 6.2, RFC 7515, RFC 7638).
 
 use super::pair::told;
 use base64::Engine;
@@ -17,19 +17,19 @@ use openssl::stack::Stack;
 use openssl::x509::extension::SubjectAlternativeName;
 use openssl::x509::{X509, X509NameBuilder, X509Req};
 
-/// What new keys are like.
+/// Algorithm and size of generated keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum KeyType {
-    /// On a curve of that name.
+    /// ECDSA on the named curve.
     Curve(String),
-    /// RSA of so many bits.
+    /// RSA with the given number of bits.
     Rsa(u32),
 }
 
-/// A key of an account.
+/// The private key of an ACME account.
 pub(crate) struct Account(PKey<Private>);
 
-/// Bytes as ACME has them in texts.
+/// Encodes bytes as unpadded base64url, as ACME requires.
 pub(crate) fn encode(bytes: &[u8]) -> String {
     URL_SAFE_NO_PAD.encode(bytes)
 }
@@ -49,27 +49,27 @@ fn make(kind: &KeyType) -> Result<PKey<Private>, ErrorStack> {
 }
 
 impl Account {
-    /// A new key, and the text of its file.
+    /// Generates an account key and returns it with its PEM encoding.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if the TLS library runs out of memory.
     pub(crate) fn create(kind: &KeyType) -> Result<(Self, Vec<u8>), String> {
         let key = make(kind).map_err(|error| told(&error))?;
         let text = key.private_key_to_pem_pkcs8().map_err(|error| told(&error))?;
         Ok((Self(key), text))
     }
 
-    /// The key of a file's text; none: there is none that accounts can have.
+    /// Parses a PEM account key. Returns `None` if it is missing or of an unsupported type.
     pub(crate) fn read(text: &[u8]) -> Option<Self> {
         let key = PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()?;
         let account = Self(key);
         account.public().ok().map(|_| account)
     }
 
-    /// The public key, with its members in the order of their names.
+    /// Returns the public key as a JWK with its members sorted by name.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if the TLS library runs out of memory.
     pub(crate) fn public(&self) -> Result<String, String> {
         self.members().map_err(|error| told(&error))
     }
@@ -89,20 +89,21 @@ impl Account {
         Ok(format!(r#"{{"crv":"{name}","kty":"EC","x":"{x}","y":"{y}"}}"#))
     }
 
-    /// What stands for the key in answers to challenges.
+    /// Returns the JWK thumbprint (RFC 7638), which is used in challenge responses.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if the TLS library runs out of memory.
     pub(crate) fn thumbprint(&self) -> Result<String, String> {
         let public = self.public()?;
         let digest = hash(MessageDigest::sha256(), public.as_bytes()).map_err(|error| told(&error))?;
         Ok(encode(&digest))
     }
 
-    /// A signed message for `url`. `account`: its address, once the server has given it one.
+    /// Signs `payload` as a JWS for `url`. `account` is the account URL, once the server has
+    /// assigned one.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if the TLS library runs out of memory.
     pub(crate) fn sign(
         &self,
         (url, nonce): (&str, &str),
@@ -136,7 +137,7 @@ impl Account {
         signer.update(format!("{head}.{payload}").as_bytes())?;
         let mut signature = signer.sign_to_vec()?;
         if !is_rsa {
-            // Two numbers, each as long as the curve's.
+            // JWS encodes an ECDSA signature as `r` and `s`, each padded to the curve's size.
             let (parts, length) = (EcdsaSig::from_der(&signature)?, curve(&self.0.ec_key()?).2);
             signature = [parts.r().to_vec_padded(length)?, parts.s().to_vec_padded(length)?].concat();
         }
@@ -145,7 +146,7 @@ impl Account {
     }
 }
 
-/// A curve's name, its algorithm, and how many bytes its numbers have.
+/// Returns the key's JWK curve name, JWS algorithm and coordinate size in bytes.
 fn curve(key: &EcKey<Private>) -> (&'static str, &'static str, i32) {
     match key.group().curve_name() {
         Some(Nid::SECP384R1) => ("P-384", "ES384", 48),
@@ -154,10 +155,10 @@ fn curve(key: &EcKey<Private>) -> (&'static str, &'static str, i32) {
     }
 }
 
-/// A request for a certificate of these names in DER, and the text of its new key.
+/// Generates a key and a CSR for `names`. Returns the CSR in DER and the key in PEM.
 ///
 /// # Errors
-/// There is no memory for it.
+/// Fails if the TLS library runs out of memory.
 pub(crate) fn request(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, String), String> {
     let made = || -> Result<_, ErrorStack> {
         let key = make(kind)?;
@@ -182,10 +183,10 @@ pub(crate) fn request(names: &[String], kind: &KeyType) -> Result<(Vec<u8>, Stri
     Ok((request, String::from_utf8_lossy(&key).into_owned()))
 }
 
-/// A certificate for nobody with its key, until an authority gives a better one.
+/// Generates a self-signed placeholder certificate and key, used until the CA issues a real one.
 ///
 /// # Errors
-/// There is no memory for it.
+/// Fails if the TLS library runs out of memory.
 pub(crate) fn dummy() -> Result<String, String> {
     let made = || -> Result<Vec<u8>, ErrorStack> {
         let key = make(&KeyType::Curve("P-256".into()))?;
@@ -200,7 +201,7 @@ pub(crate) fn dummy() -> Result<String, String> {
         let mut serial = BigNum::new()?;
         serial.rand(63, MsbOption::ONE, false)?;
         builder.set_serial_number(&*serial.to_asn1_integer()?)?;
-        // The certificate has expired from the beginning, so that another is asked for at once.
+        // Expire immediately, so that a real certificate is ordered at once.
         builder.set_not_before(&*Asn1Time::days_from_now(0)?)?;
         builder.set_not_after(&*Asn1Time::days_from_now(0)?)?;
         builder.sign(&key, MessageDigest::sha256())?;

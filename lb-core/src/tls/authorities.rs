@@ -1,4 +1,4 @@
-//! Authorities that peers' certificates are verified by, and what they have revoked (manual 5.1 "ca-file", "crl-file").
+//! CA certificates and revocation lists for verifying peers (manual 5.1 "ca-file", "crl-file").
 
 use super::pair::{certificates, reason, told};
 use crate::sys;
@@ -10,10 +10,11 @@ use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509Crl, X509Name};
 use std::path::{Path, PathBuf};
 
-/// The name that stands for the system's own authorities.
+/// Special `ca-file` value that selects the system's CAs.
 const SYSTEM: &str = "@system-ca";
 
-/// Where distributions keep them: the library that is built in looks elsewhere.
+/// Locations of the CA bundle in common distributions. The built-in TLS library's default path
+/// differs from them.
 const BUNDLES: [&str; 5] = [
     "/etc/ssl/certs/ca-certificates.crt",
     "/etc/pki/tls/certs/ca-bundle.crt",
@@ -22,10 +23,10 @@ const BUNDLES: [&str; 5] = [
     "/etc/ssl/cert.pem",
 ];
 
-/// Reads the certificates of a file, of the files of a folder, or the system's.
+/// Reads CA certificates from a file, a directory or the system bundle.
 ///
 /// # Errors
-/// A file cannot be read: why, in HAProxy's words.
+/// Returns HAProxy's error message if a file cannot be read.
 pub(crate) fn read(path: &str, world: &dyn World) -> Result<Vec<X509>, String> {
     let refuse = |why: String| format!("Couldn't open the ca-file '{path}' ({why})");
     let files: Vec<PathBuf> = match Path::new(path) {
@@ -53,24 +54,24 @@ pub(crate) fn read(path: &str, world: &dyn World) -> Result<Vec<X509>, String> {
     if found.is_empty() { Err(refuse("no certificate or crl found".into())) } else { Ok(found) }
 }
 
-/// Reads lists of revoked certificates.
+/// Reads the CRLs in a file.
 ///
 /// # Errors
-/// A file cannot be read: why, in HAProxy's words.
+/// Returns HAProxy's error message if the file cannot be read.
 pub(crate) fn revoked(path: &str, world: &dyn World) -> Result<Vec<X509Crl>, String> {
     let refuse = |why: String| format!("Couldn't open the ca-file '{path}' ({why})");
     let text = world.read(Path::new(path)).map_err(|error| refuse(reason(&error)))?;
     lists(&text).ok_or_else(|| refuse("no certificate or crl found".into()))
 }
 
-/// The lists of revoked certificates in a text; none: one is broken, or there is none.
+/// Parses the CRLs in a PEM text. Returns `None` if there are none or one is malformed.
 pub(crate) fn lists(text: &[u8]) -> Option<Vec<X509Crl>> {
     let begins = memchr::memmem::find_iter(text, b"-----BEGIN X509 CRL-----");
     let lists = begins.map(|at| X509Crl::from_pem(text.get(at..).unwrap_or_default()));
     lists.collect::<Result<Vec<_>, _>>().ok().filter(|lists| !lists.is_empty())
 }
 
-/// A store of these authorities, and of what they have revoked.
+/// Builds a verification store from CA certificates and optional CRLs.
 pub(crate) fn store(authorities: &[X509], revoked: Option<&[X509Crl]>) -> Result<X509Store, ErrorStack> {
     let mut store = X509StoreBuilder::new()?;
     for authority in authorities {
@@ -85,7 +86,7 @@ pub(crate) fn store(authorities: &[X509], revoked: Option<&[X509Crl]>) -> Result
     Ok(store.build())
 }
 
-/// The names of these authorities, which tell clients what certificates are wanted.
+/// Returns the CAs' subject names, to be sent in certificate requests to clients.
 pub(crate) fn names(authorities: &[X509]) -> Result<Stack<X509Name>, ErrorStack> {
     let mut names = Stack::new()?;
     for authority in authorities {

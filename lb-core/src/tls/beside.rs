@@ -1,5 +1,5 @@
-//! Files that belong together: of a folder, of one name with several ends, and issuers of many certificates (manual 3.1
-//! "ssl-load-extra-files", "ssl-load-extra-del-ext", "issuers-chain-path").
+//! Locates a certificate's companion files, bundles, directory entries and issuer chains (manual
+//! 3.1 "ssl-load-extra-files", "ssl-load-extra-del-ext", "issuers-chain-path").
 
 use super::pair::{Draft, Part, certificates, reason};
 use super::settings::Defaults;
@@ -8,16 +8,17 @@ use openssl::x509::{X509, X509VerifyResult};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Ends of file names by which certificates of several kinds of keys belong together.
+/// File extensions of a multi-certificate bundle, one per key type.
 const KINDS: [&str; 3] = ["rsa", "dsa", "ecdsa"];
 
-/// The name of a file beside a certificate's.
+/// Returns the path of a certificate's companion file with the extension `end`.
 pub(crate) fn file(certificate: &str, end: &str, defaults: &Defaults) -> String {
     let stem = if defaults.drops_end { certificate.strip_suffix(".crt") } else { None };
     format!("{}.{end}", stem.unwrap_or(certificate))
 }
 
-/// The certificates that `crt PATH` stands for where it is no folder: itself, or `PATH.rsa` and the like.
+/// Expands a `crt PATH` that is not a directory to the file itself, or to its bundle (`PATH.rsa`
+/// and so on).
 pub(crate) fn kinds(path: &str, defaults: &Defaults, world: &dyn World) -> Vec<String> {
     let is_file = |path: &str| world.read(Path::new(path)).is_ok();
     if !defaults.reads_extra("bundle") || is_file(path) {
@@ -28,10 +29,10 @@ pub(crate) fn kinds(path: &str, defaults: &Defaults, world: &dyn World) -> Vec<S
     if bundled.is_empty() { vec![path.to_owned()] } else { bundled }
 }
 
-/// The certificates of a folder, in the order of their names.
+/// Lists the certificate files in a directory, sorted by name.
 ///
 /// # Errors
-/// The folder cannot be read.
+/// Fails if the directory cannot be read.
 pub(crate) fn of_folder(path: &str, world: &dyn World) -> Result<Vec<String>, String> {
     let folder = Path::new(path);
     let mut names = world
@@ -46,11 +47,11 @@ pub(crate) fn of_folder(path: &str, world: &dyn World) -> Result<Vec<String>, St
     Ok(names.into_iter().map(|name| format!("{path}/{name}")).collect())
 }
 
-/// Chains for certificates whose files have none.
+/// Chains from `issuers-chain-path`, for certificate files that contain none.
 #[derive(Clone, Default)]
 pub(crate) struct Issuers {
     chains: Arc<Vec<Vec<X509>>>,
-    /// `ssl-skip-self-issued-ca`: clients get no authority that has signed itself.
+    /// `ssl-skip-self-issued-ca`: do not send self-signed CA certificates to clients.
     pub(crate) skips_roots: bool,
 }
 
@@ -61,10 +62,10 @@ impl std::fmt::Debug for Issuers {
 }
 
 impl Issuers {
-    /// Reads the chains of a folder, a file each. What is none is passed over.
+    /// Reads one chain per file from a directory, skipping files without certificates.
     ///
     /// # Errors
-    /// The path is no folder.
+    /// Fails if the directory cannot be listed.
     pub(crate) fn read(&mut self, folder: &str, world: &dyn World) -> Result<(), String> {
         let names = world.list_dir(Path::new(folder)).map_err(|error| reason(&error))?;
         let paths = names.iter().map(|name| PathBuf::from(folder).join(name));
@@ -73,7 +74,8 @@ impl Issuers {
         Ok(())
     }
 
-    /// Gives a certificate that came alone the chain of its issuer.
+    /// Adds the issuer's chain to a certificate that has none, and applies
+    /// `ssl-skip-self-issued-ca`.
     pub(crate) fn complete(&self, draft: &mut Draft) {
         if draft.chain.is_empty()
             && let Some(certificate) = &draft.certificate

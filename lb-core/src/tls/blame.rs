@@ -1,4 +1,5 @@
-//! Errors of peers' certificates: which do no harm, and which there were (manual 5.1 "crt-ignore-err", 7.3.4 "ssl_c_err").
+//! Records peer certificate verification errors and ignores the configured ones (manual 5.1
+//! "crt-ignore-err", 7.3.4 "ssl_c_err").
 
 use super::errors;
 use openssl::error::ErrorStack;
@@ -8,7 +9,7 @@ use openssl::x509::{X509, X509StoreContext, X509StoreContextRef};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI32, Ordering::Relaxed};
 
-/// A set of errors by number.
+/// Bit set of X.509 verification error codes to ignore.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Ignored(u128);
 
@@ -17,16 +18,17 @@ impl Ignored {
         u32::try_from(error).is_ok_and(|error| error < u128::BITS && self.0 >> error & 1 == 1)
     }
 
-    /// This set, or `default` where nothing was said.
+    /// Returns this set, or `default` if it is empty.
     pub(crate) fn or(self, default: Self) -> Self {
         if self.0 == 0 { default } else { self }
     }
 }
 
-/// Reads the value of `crt-ignore-err` or `ca-ignore-err`: `all`, or errors by name or number.
+/// Parses the value of `crt-ignore-err` or `ca-ignore-err`: `all`, or a list of error names or
+/// numbers.
 ///
 /// # Errors
-/// A name is unknown.
+/// Fails on an unknown error name.
 pub(crate) fn ignored(option: &str, list: &str) -> Result<Ignored, String> {
     if list == "all" {
         return Ok(Ignored(u128::MAX));
@@ -42,20 +44,20 @@ pub(crate) fn ignored(option: &str, list: &str) -> Result<Ignored, String> {
     Ok(Ignored(set))
 }
 
-/// The first errors of a peer's certificates, ignored ones included; 0: none.
+/// The first verification errors of a peer's chain, including ignored ones; 0 means none.
 #[derive(Debug, Default)]
 pub(crate) struct Blame {
-    /// Of its own.
+    /// First error in the leaf certificate.
     certificate: AtomicI32,
-    /// Of an authority above it ...
+    /// First error in a CA certificate.
     authority: AtomicI32,
-    /// ... which stands so many places above.
+    /// Chain depth of the first CA error.
     depth: AtomicI32,
-    /// The peer's certificate, which a session that fails has not.
+    /// The peer's certificate, which the library does not keep after a failed handshake.
     peer: OnceLock<X509>,
 }
 
-/// Errors of its own certificate, of an authority, and how far above that one stands.
+/// Snapshot of a session's verification errors: leaf error, CA error and the depth of the CA error.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Blamed {
     pub(crate) certificate: i32,
@@ -63,7 +65,7 @@ pub(crate) struct Blamed {
     pub(crate) depth: i32,
 }
 
-/// Where a session keeps its own.
+/// Returns the ex-data index under which a session stores its verification errors.
 fn place() -> Result<Index<Ssl, Blame>, ErrorStack> {
     static PLACE: OnceLock<Index<Ssl, Blame>> = OnceLock::new();
     match PLACE.get() {
@@ -72,13 +74,13 @@ fn place() -> Result<Index<Ssl, Blame>, ErrorStack> {
     }
 }
 
-/// Has a session remember what is wrong with its peer's certificates.
+/// Enables recording of verification errors for a session.
 pub(crate) fn watch(session: &mut SslRef) -> Result<(), ErrorStack> {
     session.set_ex_data(place()?, Blame::default());
     Ok(())
 }
 
-/// Errors in the certificates of a session's peer.
+/// Returns the verification errors recorded for a session's peer.
 pub(crate) fn of(session: &SslRef) -> Blamed {
     let blame = place().ok().and_then(|place| session.ex_data(place));
     blame.map_or_else(Blamed::default, |blame| Blamed {
@@ -88,12 +90,13 @@ pub(crate) fn of(session: &SslRef) -> Blamed {
     })
 }
 
-/// The certificate of a session's peer, where something was wrong with it or those above it.
+/// Returns the peer's certificate if its chain had a verification error.
 pub(crate) fn peer(session: &SslRef) -> Option<X509> {
     session.ex_data(place().ok()?)?.peer.get().cloned()
 }
 
-/// Judges a certificate that the library has found good or not: an error that is ignored does no harm.
+/// Verification callback: records any error, and accepts the certificate if it is valid or the
+/// error is ignored.
 pub(crate) fn judge(good: bool, found: &X509StoreContextRef, (own, above): (Ignored, Ignored)) -> bool {
     if good {
         return true;

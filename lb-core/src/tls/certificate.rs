@@ -1,32 +1,32 @@
-//! Fields of certificates, as expressions print them (manual 7.3.4 "ssl_c_s_dn" and its kin).
+//! Formats certificate fields for sample fetches (manual 7.3.4, "ssl_c_s_dn" and related fetches).
 
 use openssl::hash::MessageDigest;
 use openssl::nid::Nid;
 use openssl::x509::{GeneralNameRef, X509, X509NameEntryRef};
 
-/// Which of a certificate's two names.
+/// Selects a certificate's subject or issuer name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     Subject,
     Issuer,
 }
 
-/// The part of a distinguished name that an expression asks for.
+/// Selects the part of a distinguished name that a fetch returns.
 #[derive(Debug)]
 pub(crate) struct Wanted {
-    /// A part by its type (`CN`); none: the whole name.
+    /// Attribute type, such as `CN`; `None` selects the whole name.
     part: Option<String>,
-    /// Which of several such parts: from 1, or from -1 backwards.
+    /// Occurrence of the attribute, counted from 1, or from -1 backwards.
     occurrence: i64,
-    /// As RFC 2253 writes names: the last part first, with commas.
+    /// Whether to use RFC 2253 format: reverse order, separated by commas.
     rfc2253: bool,
 }
 
 impl Wanted {
-    /// The arguments of a fetch.
+    /// Builds a selector from a fetch's arguments.
     ///
     /// # Errors
-    /// The form is unknown.
+    /// Fails on an unknown format.
     pub(crate) fn new(
         part: Option<&str>,
         occurrence: Option<i64>,
@@ -41,7 +41,7 @@ impl Wanted {
         Ok(Self { part, occurrence: occurrence.filter(|&nth| nth != 0).unwrap_or(1), rfc2253 })
     }
 
-    /// Reads it; none where the certificate has no such part.
+    /// Extracts the selected part of the name, or `None` if it is absent.
     pub(crate) fn read(&self, certificate: &X509, side: Side) -> Option<String> {
         let name = match side {
             Side::Subject => certificate.subject_name(),
@@ -86,14 +86,15 @@ fn escape(value: &str) -> String {
     out
 }
 
-/// A part's type and value.
+/// Returns the type and value of a distinguished name attribute.
 pub(crate) fn entry(entry: &X509NameEntryRef) -> Option<(String, String)> {
     let kind =
         entry.object().nid().short_name().ok().map_or_else(|| entry.object().to_string(), str::to_owned);
     Some((kind, String::from_utf8_lossy(entry.data().as_slice()).into_owned()))
 }
 
-/// The alternative names on one line: `DNS:a.test, DNS:b.test`. As in HAProxy an address leaves a gap.
+/// Formats the subject alternative names as `DNS:a.test, DNS:b.test`. As in HAProxy, an IP address
+/// yields an empty entry.
 pub(crate) fn alternatives(certificate: &X509) -> String {
     let names = certificate.subject_alt_names();
     let shown = |name: &GeneralNameRef| {
@@ -116,7 +117,7 @@ pub(crate) fn der(certificate: &X509) -> Option<Vec<u8>> {
     certificate.to_der().ok()
 }
 
-/// The version, counted from 1.
+/// Returns the certificate's one-based version.
 pub(crate) fn version(certificate: &X509) -> i64 {
     i64::from(crate::sys::certificate_version(certificate)) + 1
 }
@@ -129,12 +130,12 @@ pub(crate) fn not_after(certificate: &X509) -> Option<String> {
     compact(&certificate.not_after().to_string())
 }
 
-/// The algorithm that it is signed with.
+/// Returns the short name of the certificate's signature algorithm.
 pub(crate) fn signed_by(certificate: &X509) -> Option<String> {
     short(certificate.signature_algorithm().object().nid())
 }
 
-/// The algorithm of its key.
+/// Returns the short name of the certificate's public key algorithm.
 pub(crate) fn key(certificate: &X509) -> Option<String> {
     short(Nid::from_raw(certificate.public_key().ok()?.id().as_raw()))
 }
@@ -143,7 +144,7 @@ fn short(algorithm: Nid) -> Option<String> {
     algorithm.short_name().ok().map(str::to_owned)
 }
 
-/// `Dec 21 09:00:00 2026 GMT` as `YYMMDDhhmmssZ`.
+/// Converts a time such as `Dec 21 09:00:00 2026 GMT` to `YYMMDDhhmmssZ`.
 fn compact(time: &str) -> Option<String> {
     const MONTHS: &str = "JanFebMarAprMayJunJulAugSepOctNovDec";
     let mut words = time.split_whitespace();

@@ -1,5 +1,5 @@
-//! The TLS of a `server` line: sessions to the server, with the name that it is asked for and known by (manual 5.2 "ssl",
-//! "sni", "verify", "verifyhost").
+//! TLS connections to servers, including SNI and host name verification (manual 5.2 "ssl", "sni",
+//! "verify", "verifyhost").
 
 use super::context::{Side, Trust, begin, show};
 use super::pair::told;
@@ -28,66 +28,68 @@ use std::sync::atomic::{AtomicI8, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
-/// Why a server whose certificate is to be checked has no authorities, as HAProxy says it.
+/// HAProxy's error message for a server with verification enabled but no CA file.
 const NO_AUTHORITIES: &str = "verify is enabled by default but no CA file specified. If you're running on a LAN where you're \
     certain to trust the server's certificate, please set an explicit 'verify none' statement on the 'server' line, or use \
     'ssl-server-verify none' in the global section to disable server-side verifications by default.";
 
-/// The latest session, with the name that was asked for: the next one may go on with it.
+/// The most recent TLS session and its SNI, kept for resumption.
 type Latest = Arc<Mutex<Option<(Option<String>, SslSession)>>>;
 
-/// Names that a server may be asked for, beside those that its line says as they are.
+/// Sources of the SNI that are not literal values on the `server` line.
 #[derive(Default)]
 pub(crate) struct Names {
-    /// `sni`.
+    /// The `sni` expression.
     pub(crate) said: Option<Expr>,
-    /// The host that a request is for (`sni-auto`).
+    /// Expression for the request's host (`sni-auto`).
     pub(crate) host: Option<Expr>,
-    /// The host that checks name (`check-sni-auto`).
+    /// The host used in check requests (`check-sni-auto`).
     pub(crate) checked: Option<String>,
     /// Verify an IP address against the certificate without sending it as SNI (RFC 6066, 3).
     pub(crate) omits_ip_sni: bool,
 }
 
-/// Where lb itself speaks HTTP to a server, and not a client through it.
+/// Whether lb itself speaks HTTP to the server, rather than tunnelling, in traffic and in checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Spoken {
     pub(crate) in_traffic: bool,
     pub(crate) in_checks: bool,
 }
 
-/// What sessions are made of, until files change.
+/// The TLS context, which is replaced when its files change.
 struct Ready {
     context: SslContext,
-    /// Of that context alone: no other can go on with it.
+    /// The session to resume, which is valid only with this context.
     latest: Latest,
 }
 
-/// Makes sessions to a server.
+/// Creates TLS connections to one server.
 pub struct Connector {
     ready: ArcSwap<Ready>,
     settings: Settings,
-    /// The certificates, by their names in the store.
+    /// Store names of the client certificates.
     certificates: Vec<String>,
-    /// Sessions keep what expressions ask for.
+    /// Whether sessions capture extra data for sample fetches.
     keeps: bool,
-    /// A session goes on with an earlier one (`ssl-reuse`).
+    /// Whether to resume TLS sessions (`ssl-reuse`).
     reuses: bool,
-    /// 1: traffic is encrypted (`ssl`); 0: it is not; -1: it is not by `no-ssl`. So state files have it.
+    /// TLS for traffic, encoded as in server state files: 1 for `ssl`, 0 for off, -1 for explicit
+    /// `no-ssl`.
     for_traffic: AtomicI8,
-    /// `check-ssl`, or `ssl` where checks go where traffic goes.
+    /// Whether checks use TLS: with `check-ssl`, or with `ssl` if checks use the traffic address
+    /// and port.
     pub(crate) for_checks: bool,
     /// See [`Names::omits_ip_sni`].
     omits_ip_sni: bool,
-    /// The server's certificate is verified.
+    /// Whether the server's certificate is verified.
     verifies: bool,
-    /// The name that the server is asked for.
+    /// Expression that yields the SNI.
     pub(crate) name: Option<Expr>,
-    /// The name that checks ask for (`check-sni`).
+    /// SNI for health checks (`check-sni`).
     pub(crate) check_name: Option<String>,
-    /// Protocols that checks offer for ALPN (`check-alpn`).
+    /// ALPN protocols offered by health checks (`check-alpn`).
     pub(crate) check_protocols: Option<Protocols>,
-    /// `verifyhost`: the name of the certificate where no other was asked for.
+    /// `verifyhost`: the name that the certificate must match if no SNI is sent.
     host: Option<String>,
 }
 
@@ -101,10 +103,10 @@ impl fmt::Debug for Connector {
 }
 
 impl Connector {
-    /// Compiles a `server` line.
+    /// Compiles the TLS settings of a `server` line.
     ///
     /// # Errors
-    /// The line is wrong: why, in HAProxy's words.
+    /// Returns HAProxy's error message for invalid settings.
     pub(crate) fn compile(
         line: &ServerLine,
         (names, speaks_http, keeps): (Names, Spoken, bool),
@@ -165,48 +167,48 @@ impl Connector {
         })
     }
 
-    /// Traffic is encrypted.
+    /// Returns whether traffic uses TLS.
     #[inline]
     pub(crate) fn is_for_traffic(&self) -> bool {
         self.for_traffic.load(Relaxed) == 1
     }
 
-    /// The same as state files have it.
+    /// Returns the traffic TLS setting as encoded in server state files.
     pub(crate) fn use_for_traffic(&self) -> i8 {
         self.for_traffic.load(Relaxed)
     }
 
-    /// Has traffic go encrypted or in clear text from now on (`set server ssl`).
+    /// Enables or disables TLS for new traffic connections (`set server ssl`).
     pub(crate) fn set_for_traffic(&self, encrypted: bool) {
         self.for_traffic.store(encrypted.into(), Relaxed);
     }
 
-    /// How often it shows the certificate of a name.
+    /// Returns how many times this server uses the certificate `name`.
     pub(crate) fn shows(&self, name: &str) -> usize {
         self.certificates.iter().filter(|one| *one == name).count()
     }
 
-    /// The line trusts, or does not, what a file says.
+    /// Returns whether this server uses `path` as a CA or CRL file.
     pub(crate) fn trusts(&self, path: &str, defaults: &Defaults) -> bool {
         let files = [&self.settings.ca_file, &self.settings.ca_verify_file, &self.settings.crl_file];
         files.into_iter().flatten().any(|file| defaults.authorities(file) == path)
     }
 
-    /// Makes what other files lead to; to be given to [`Self::renew`].
+    /// Builds a new context from updated `files`, to be passed to [`Self::renew`].
     ///
     /// # Errors
-    /// The files do not fit its line: why.
+    /// Fails if the files are incompatible with the server's settings.
     pub(crate) fn anew(&self, files: &Files, store: &Store) -> Result<Renewal, String> {
         let parameters = store.parameters(&SystemWorld::default())?;
         ready(&self.settings, &self.certificates, (files, &store.defaults), &parameters).map(Renewal)
     }
 
-    /// Makes sessions from other files from now on.
+    /// Switches new connections to a rebuilt context.
     pub(crate) fn renew(&self, renewal: Renewal) {
         self.ready.store(Arc::new(renewal.0));
     }
 
-    /// The name that the server is asked for on behalf of an exchange.
+    /// Evaluates the SNI for an exchange.
     pub(crate) fn name(&self, exchange: &Exchange) -> Option<String> {
         let mut name = Vec::new();
         self.name.as_ref()?.eval(exchange)?.write_text(&mut name);
@@ -214,25 +216,25 @@ impl Connector {
         Some(String::from_utf8_lossy(&name).into_owned()).filter(|name| !name.is_empty())
     }
 
-    /// The sessions may differ from request to request, by the name that the server is asked for.
+    /// Returns whether the SNI may vary between requests.
     pub(crate) fn is_personal(&self) -> bool {
         self.is_for_traffic() && self.name.as_ref().is_some_and(|name| !is_constant(name.text()))
     }
 
-    /// What is sent for an exchange may go before the handshake (`allow-0rtt`): its client has taken that risk, or the
-    /// backend's `retry-on` has.
+    /// Returns whether an exchange may be sent as early data (`allow-0rtt`). The client must have
+    /// used early data itself, or the backend's `retry-on` must cover its rejection.
     pub(crate) fn hurries(&self, exchange: &Exchange) -> bool {
         let client = || exchange.session.tls.as_ref().is_some_and(|facts| facts.early);
         let backend = || exchange.backend.as_ref().is_some_and(|backend| backend.retry_on.zero_rtt_rejected);
         self.settings.early == Some(true) && (client() || backend())
     }
 
-    /// Shakes hands with the server on a connection that stands. `asked`: the name that it is asked for, and what is
-    /// offered for ALPN where that is not what its line says. `early` may go before the handshake; gives how much of it
-    /// the server has taken.
+    /// Performs the TLS handshake on an established connection. `name` is the SNI, and `protocols`
+    /// overrides the configured ALPN list. `early` may be sent as early data; the number of bytes
+    /// that the server accepted is returned.
     ///
     /// # Errors
-    /// There is no session before the deadline.
+    /// Fails if the handshake fails or the deadline expires.
     pub(crate) async fn connect(
         &self,
         io: Io,
@@ -276,7 +278,7 @@ impl Connector {
             }
         })
         .await?;
-        // What a server does not take, it has not looked at: it is sent again behind the handshake.
+        // Rejected early data was not processed, so the caller sends it again after the handshake.
         let taken = sent.filter(|_| library::took_early_data(tls.ssl())).unwrap_or(0);
         if let Some(plan) = plan.filter(|_| !tls.ssl().session_reused()) {
             plan.tls_keys[1].count(clock::millis());
@@ -284,7 +286,8 @@ impl Connector {
         Ok((Io::Tls(Box::new(tls)), taken))
     }
 
-    /// The earlier session that goes on spoke a protocol that is on offer again: only then may anything go early.
+    /// Returns whether the resumed session's ALPN protocol is offered again, which early data
+    /// requires.
     fn speaks_as_before(&self, session: &SslRef) -> bool {
         let before = session.session().map_or(&[][..], library::earlier_protocol);
         before.is_empty() || self.settings.alpn.as_ref().is_some_and(|protocols| protocols.has(before))
@@ -302,7 +305,7 @@ impl Connector {
         }
         if self.verifies {
             blame::watch(&mut session)?;
-            // A name that was asked for is the one that the certificate must have.
+            // If there is an SNI, the certificate must match it rather than `verifyhost`.
             if let Some(host) = name.or(self.host.as_deref()) {
                 let wanted = session.param_mut();
                 wanted.set_hostflags(X509CheckFlags::NO_PARTIAL_WILDCARDS);
@@ -322,7 +325,7 @@ impl Connector {
     }
 }
 
-/// What [`Connector::anew`] has made.
+/// A context built by [`Connector::anew`] and not yet in use.
 pub(crate) struct Renewal(Ready);
 
 fn ready(
@@ -339,7 +342,7 @@ fn ready(
             .map_err(|error| format!("unable to use '{}': {}", certificates.join(","), told(&error)))?;
     }
     let latest = Latest::default();
-    // The library keeps none by itself: which server a session is with, only this place knows.
+    // Disable the internal cache, which cannot associate a session with its server.
     context.set_session_cache_mode(SslSessionCacheMode::CLIENT | SslSessionCacheMode::NO_INTERNAL);
     let kept = Arc::clone(&latest);
     context.set_new_session_callback(move |ssl, session| {
@@ -349,7 +352,7 @@ fn ready(
     Ok(Ready { context: context.build(), latest })
 }
 
-/// An expression that gives the same name each time.
+/// Returns whether an SNI expression is a constant string.
 pub(crate) fn is_constant(expression: &str) -> bool {
     expression.starts_with("str(") && !expression.contains("),")
 }

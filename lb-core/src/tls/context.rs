@@ -1,4 +1,4 @@
-//! Contexts of the library: what a line says, made ready for sessions.
+//! Builds TLS library contexts from `bind` and `server` settings.
 
 use super::pair::Pair;
 use super::settings::{Defaults, Settings, Verify};
@@ -17,30 +17,31 @@ use sha2::{Digest, Sha256};
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
-/// Whose side of a session.
+/// lb's role in a TLS connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// We answer: on a `bind` line.
+    /// TLS server, on a `bind` line.
     Answering,
-    /// We ask: on a `server` line.
+    /// TLS client, on a `server` line.
     Asking,
 }
 
-/// Authorities of a line, for all of its contexts.
+/// The CAs and CRLs of a `bind` or `server` line, shared by all of its contexts.
 #[derive(Clone, Default)]
 pub(crate) struct Trust {
-    /// Authorities that clients are told of.
+    /// CAs from `ca-file`, whose names are sent to clients.
     named: Arc<Vec<X509>>,
-    /// Authorities that clients are not told of.
+    /// CAs from `ca-verify-file`, whose names are not sent to clients.
     further: Arc<Vec<X509>>,
     revoked: Arc<Vec<X509Crl>>,
-    /// The line has a `crl-file`. If that file is empty or deleted, every certificate is rejected.
+    /// Whether a `crl-file` is configured. If that file is empty or deleted, every certificate is
+    /// rejected.
     checks_revocation: bool,
     digest: Arc<OnceLock<[u8; 32]>>,
 }
 
 impl Trust {
-    /// Finds what `settings` name.
+    /// Collects the CA and CRL files that `settings` refers to.
     pub(crate) fn find(settings: &Settings, defaults: &Defaults, files: &Files) -> Self {
         let authorities = |file: &Option<String>| {
             let path = defaults.authorities(file.as_deref()?);
@@ -56,9 +57,9 @@ impl Trust {
         }
     }
 
-    /// Returns a digest of all that decides whether a client's certificate is accepted: the verification
-    /// mode, the ignored errors and the contents of the CA and CRL files. `settings` must be those that
-    /// `self` was found with.
+    /// Returns a digest of everything that determines whether a client certificate is accepted: the
+    /// verification mode, the ignored errors and the contents of the CA and CRL files. `settings`
+    /// must be those that `self` was created from.
     pub(crate) fn digest(&self, settings: &Settings) -> &[u8; 32] {
         self.digest.get_or_init(|| {
             let verify = settings.verify.unwrap_or_default();
@@ -72,7 +73,7 @@ impl Trust {
                 let authorities =
                     self.named.iter().chain(&*self.further).map(|one| crate::sys::der_with_trust(one));
                 let contents = authorities.chain(self.revoked.iter().map(|list| list.to_der()));
-                // Random bytes in place of what cannot be encoded make the digest match no other.
+                // If encoding fails, hash random bytes so that the digest matches no other.
                 contents.for_each(|der| {
                     digest.update(der.unwrap_or_else(|_| fastrand::u128(..).to_ne_bytes().into()))
                 });
@@ -82,10 +83,10 @@ impl Trust {
     }
 }
 
-/// The start of a context, with everything but certificates.
+/// Creates a context builder with all settings except certificates.
 ///
 /// # Errors
-/// The library refuses a value of `settings`: which, in HAProxy's words without the line that it stands on.
+/// Returns HAProxy's message, without the line's location, if the library rejects a setting.
 pub(crate) fn begin(settings: &Settings, side: Side, trust: &Trust) -> Result<SslContextBuilder, String> {
     let method = if side == Side::Answering { SslMethod::tls_server() } else { SslMethod::tls_client() };
     let mut context = SslContext::builder(method).map_err(|error| unexpected(&error))?;
@@ -118,7 +119,7 @@ pub(crate) fn begin(settings: &Settings, side: Side, trust: &Trust) -> Result<Ss
     Ok(context)
 }
 
-/// Settings that the library refuses only when there is no memory.
+/// Applies the settings that can fail only for lack of memory.
 fn finish(
     context: &mut SslContextBuilder,
     settings: &Settings,
@@ -139,11 +140,12 @@ fn finish(
         options |= SslOptions::NO_TICKET;
     }
     context.set_options(options);
-    // Idle sessions hold no buffers; writes that found no room are offered again from another place.
+    // Release the buffers of idle sessions, and allow a blocked write to be retried from a
+    // different buffer.
     context.set_mode(
         SslMode::RELEASE_BUFFERS | SslMode::ENABLE_PARTIAL_WRITE | SslMode::ACCEPT_MOVING_WRITE_BUFFER,
     );
-    // Reading ahead brings a whole record at once, and not its length first.
+    // Read ahead to get a whole record in one system call, instead of its header first.
     context.set_read_ahead(true);
     if settings.keeps_secrets {
         context.set_keylog_callback(kept::secret);
@@ -181,7 +183,8 @@ fn finish(
     Ok(())
 }
 
-/// Whether the peer has to show a certificate. Servers always do.
+/// Returns the verification mode. Servers always present a certificate, so only clients can be
+/// required to.
 pub(crate) fn mode(settings: &Settings, side: Side) -> SslVerifyMode {
     match (settings.verify.unwrap_or_default(), side) {
         (Verify::None, _) => SslVerifyMode::NONE,
@@ -190,7 +193,7 @@ pub(crate) fn mode(settings: &Settings, side: Side) -> SslVerifyMode {
     }
 }
 
-/// Gives a context certificates, of which the library takes the one that the client can verify.
+/// Adds certificates to a context. The library selects one that the peer can verify.
 pub(crate) fn show(
     context: &mut SslContextBuilder,
     pairs: &[Arc<Pair>],
@@ -210,7 +213,7 @@ pub(crate) fn show(
     Ok(())
 }
 
-/// Has clients that ask for it get what others say of a certificate: its authority (OCSP), and public logs.
+/// Enables OCSP stapling and signed certificate timestamps for clients that request them.
 pub(crate) fn vouch(context: &mut SslContextBuilder, pairs: &[Arc<Pair>]) -> Result<(), ErrorStack> {
     if pairs.iter().any(|pair| pair.ocsp_id.get().is_some()) {
         let shown = pairs.to_vec();
@@ -227,16 +230,16 @@ pub(crate) fn vouch(context: &mut SslContextBuilder, pairs: &[Arc<Pair>]) -> Res
     if timestamps.is_empty() { Ok(()) } else { library::show_timestamps(context, timestamps) }
 }
 
-/// The one of `pairs` whose certificate a session shows.
+/// Finds the entry of `pairs` that holds the certificate a session presents.
 pub(crate) fn shown_by<'a>(pairs: &'a [Arc<Pair>], own: Option<&X509Ref>) -> Option<&'a Arc<Pair>> {
     let own = own?.as_ptr();
     pairs.iter().find(|pair| pair.certificate.as_ptr() == own)
 }
 
-/// Parameters for Diffie-Hellman where a certificate's file has none.
+/// Returns the default Diffie-Hellman parameters, for certificate files that contain none.
 ///
 /// # Errors
-/// The file that the global section names cannot be read.
+/// Fails if `ssl-dh-param-file` cannot be read.
 pub(crate) fn parameters(defaults: &Defaults, world: &dyn World) -> Result<Dh<Params>, String> {
     if let Some(file) = &defaults.dh_file {
         let text = world.read(Path::new(file));
@@ -252,7 +255,7 @@ pub(crate) fn parameters(defaults: &Defaults, world: &dyn World) -> Result<Dh<Pa
     made.map_err(|error| unexpected(&error))
 }
 
-/// The words for an error that only a machine without memory meets.
+/// Formats an error that should occur only when memory is exhausted.
 fn unexpected(error: &ErrorStack) -> String {
     format!("unable to allocate SSL context: {}", super::pair::told(error))
 }

@@ -1,4 +1,4 @@
-//! The TLS of a `bind` line: sessions for clients, each with the certificate that fits the name it asks for.
+//! TLS termination for a `bind` line, with certificate selection by SNI.
 
 use super::context::{Side, Trust, begin};
 use super::made::Signer;
@@ -21,45 +21,47 @@ use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Makes sessions for the clients of a `bind` line.
+/// Creates TLS sessions for the clients of a `bind` line.
 pub(crate) struct Endpoint {
-    /// Where every session begins. It lives as long as the line, and so do tickets of its sessions.
+    /// Initial context of every session. Like the session tickets, it lasts as long as the `bind`
+    /// line.
     context: SslContext,
-    /// Certificates, which commands change; sessions that have chosen theirs are not touched.
+    /// The certificates. Runtime API changes do not affect sessions that have already selected one.
     table: Arc<ArcSwap<Table>>,
     pub(crate) line: Line,
-    /// Keys of session tickets.
+    /// Session ticket keys.
     tickets: Arc<Keys>,
-    /// Sessions keep what expressions ask for.
+    /// Whether sessions capture extra data for sample fetches.
     keeps: bool,
     /// A runtime command has changed [`Table::admission`] since the line was compiled.
     admission_changed: AtomicBool,
 }
 
-/// What a line says.
+/// The TLS configuration of a `bind` line.
 pub(crate) struct Line {
     pub(crate) settings: Arc<Settings>,
-    /// HTTP is for lb to speak, and not for a server behind.
+    /// Whether lb terminates HTTP itself, rather than tunnelling to a server.
     pub(crate) speaks_http: bool,
     pub(crate) sources: Vec<Source>,
-    /// `generate-certificates`: who signs what is made.
+    /// The CA that signs certificates for `generate-certificates`.
     pub(crate) signer: Option<Arc<Signer>>,
-    /// The proxy's name, the line's addresses, and where it stands.
+    /// Proxy name for error messages, which also use the addresses (`title`) and location
+    /// (`place`).
     pub(crate) proxy: String,
     pub(crate) title: String,
     pub(crate) place: Place,
 }
 
-/// Where certificates of a line come from.
+/// A source of certificates for a `bind` line.
 pub(crate) enum Source {
-    /// `crt` and `default-crt`, and `ssl-f-use` with its own settings.
+    /// `crt`, `default-crt`, or `ssl-f-use` with its own settings.
     Certificates { names: Vec<String>, settings: Option<Arc<Settings>>, is_default: bool },
-    /// `crt-list`, or a folder.
+    /// `crt-list`, or a directory.
     List(String),
 }
 
 impl Line {
-    /// The line shows what that list has.
+    /// Returns whether this `bind` line uses the crt-list or directory `path`.
     pub(crate) fn has_list(&self, path: &str) -> bool {
         self.sources.iter().any(|source| matches!(source, Source::List(known) if known == path))
     }
@@ -71,28 +73,28 @@ impl fmt::Debug for Endpoint {
     }
 }
 
-/// Why a line has no endpoint.
+/// Error in the TLS configuration of a `bind` line.
 #[derive(Debug)]
 pub(crate) enum Wrong {
-    /// A word of the line, or a file that it names.
+    /// An invalid keyword or referenced file.
     Word(String),
-    /// The line as a whole: what is wrong comes before its title, and after.
+    /// An error in the line as a whole: the message parts before and after the line's description.
     Line(String, &'static str),
-    /// Another thing that the line needs: told with its place.
+    /// A missing prerequisite; the message includes its location.
     Need(String),
 }
 
-/// The most that a client may send before its handshake is over, in bytes.
+/// Maximum amount of early data accepted from a client, in bytes.
 pub(super) const EARLY: u32 = 15360;
 
-/// `server_name` (RFC 6066 3).
+/// The `server_name` extension type (RFC 6066 3).
 const SERVER_NAME: u16 = 0;
 
 impl Endpoint {
-    /// Compiles a `bind` line with `ssl`; `speaks_http`: that is for lb to speak, and not for a server behind.
+    /// Compiles a `bind` line with `ssl`. `speaks_http` is set if lb terminates HTTP itself.
     ///
     /// # Errors
-    /// The line is wrong: why, in HAProxy's words.
+    /// Returns HAProxy's error message for invalid settings.
     pub(crate) fn compile(
         bind: &Bind,
         proxy: &Proxy,
@@ -155,7 +157,7 @@ impl Endpoint {
             };
             line.sources.push(source);
         }
-        // The last line counts first, as in HAProxy.
+        // As in HAProxy, later `ssl-f-use` lines take precedence.
         for (_, words, _) in proxy.others.iter().rev().filter(|(name, ..)| *name == "ssl-f-use") {
             line.sources.push(used(words, &line, store, world).map_err(Wrong::Word)?);
         }
@@ -163,7 +165,7 @@ impl Endpoint {
         let table = Table::build(&line, &store.files(), defaults, (&parameters, &store.made))?;
         let table = Arc::new(ArcSwap::from_pointee(table));
         let context = first(&line, Arc::clone(&table), defaults.capture)?;
-        // Other processes know the line by its place among those of its proxy.
+        // Other processes identify the `bind` line by its index within the proxy.
         let place = proxy.binds.iter().position(|other| other.place == bind.place).unwrap_or_default();
         let own = || store.lines.keys(format!("{}/{place}", proxy.name));
         let tickets =
@@ -178,7 +180,7 @@ impl Endpoint {
         })
     }
 
-    /// What is right, and may still not be wanted: certificates that no client takes any more.
+    /// Returns a warning for each expired certificate.
     pub(crate) fn remarks(&self) -> Vec<String> {
         let Ok(now) = Asn1Time::days_from_now(0) else { return Vec::new() };
         let table = self.table();
@@ -195,26 +197,27 @@ impl Endpoint {
             .collect()
     }
 
-    /// The certificates that clients get now.
+    /// Returns the current certificate table.
     pub(crate) fn table(&self) -> Arc<Table> {
         self.table.load_full()
     }
 
-    /// Compiles the line anew, from other files.
+    /// Rebuilds the certificate table from updated `files`.
     ///
     /// # Errors
-    /// The files do not fit the line: why, in HAProxy's words.
+    /// Returns HAProxy's error message if the files are incompatible with the `bind` line.
     pub(crate) fn anew(&self, files: &Files, store: &Store) -> Result<Table, String> {
-        // The parameters have been read when the line was compiled first.
+        // The DH parameters were cached when the line was first compiled.
         let parameters = store.parameters(&haproxy_cfg_parser::SystemWorld::default())?;
         let table = Table::build(&self.line, files, &store.defaults, (&parameters, &store.made));
         table.map_err(|wrong| self.words(wrong))
     }
 
-    /// The same where nothing but one certificate has changed; none: that changes more.
+    /// Rebuilds the table for a single replaced certificate. Returns `None` if a full rebuild is
+    /// needed.
     ///
     /// # Errors
-    /// The certificate does not fit the line: why, in HAProxy's words.
+    /// Returns HAProxy's error message if the certificate is incompatible with the `bind` line.
     pub(crate) fn renewed(
         &self,
         pair: &Arc<Pair>,
@@ -224,7 +227,7 @@ impl Endpoint {
         self.table().renewed(pair, &store.defaults, files).map_err(|wrong| self.words(wrong))
     }
 
-    /// What is wrong with the line, as commands tell it.
+    /// Formats an error for a runtime API response.
     fn words(&self, wrong: Wrong) -> String {
         match wrong {
             Wrong::Word(reason) => reason,
@@ -236,7 +239,7 @@ impl Endpoint {
         }
     }
 
-    /// Gives clients other certificates from now on.
+    /// Installs a new certificate table for future handshakes.
     pub(crate) fn show(&self, table: Table) {
         self.admission_changed.fetch_or(table.admission != self.table.load().admission, Ordering::Relaxed);
         self.table.store(Arc::new(table));
@@ -248,10 +251,10 @@ impl Endpoint {
             && self.table.load().admission == next.table.load().admission
     }
 
-    /// A session for a client.
+    /// Creates a TLS session for a new client.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if the TLS library runs out of memory.
     pub(crate) fn session(&self) -> Result<Ssl, ErrorStack> {
         let mut session = Ssl::new(&self.context)?;
         let table = self.table.load();
@@ -271,14 +274,15 @@ impl Endpoint {
     }
 }
 
-/// The context where sessions begin. The client's hello takes them to another.
+/// Builds the initial context. The ClientHello callback switches each session to its certificate's
+/// context.
 fn first(line: &Line, table: Arc<ArcSwap<Table>>, capture: usize) -> Result<SslContext, Wrong> {
     let wrong = |error: &ErrorStack| {
         Wrong::Word(format!("unable to allocate SSL context: {}", super::pair::told(error)))
     };
     let mut context = begin(&line.settings, Side::Answering, &Trust::default())
         .map_err(|reason| Wrong::Line(format!("{reason} for"), "."))?;
-    // A certificate may have other versions than its line.
+    // A certificate may allow different TLS versions than its `bind` line.
     context.set_min_proto_version(None).map_err(|error| wrong(&error))?;
     context.set_max_proto_version(None).map_err(|error| wrong(&error))?;
     sys::ticket::seal_tickets::<Shared>(&mut context);
@@ -286,12 +290,12 @@ fn first(line: &Line, table: Arc<ArcSwap<Table>>, capture: usize) -> Result<SslC
         kept::hello(session, capture);
         choose(session, &table.load())
     });
-    // The client is told that its name was understood.
+    // Acknowledge the client's SNI extension.
     context.set_servername_callback(|_, _| Ok(()));
     Ok(context.build())
 }
 
-/// Gives a session the certificate for the name that its client asks for; false: there is none.
+/// Selects a session's certificate by SNI. Returns `false` if none applies.
 fn choose(session: &mut SslRef, table: &Table) -> Result<bool, ErrorStack> {
     let name = sys::hello_extension(session, SERVER_NAME).and_then(tls_hello::host_name);
     let name = name.and_then(|name| str::from_utf8(name).ok());
@@ -300,7 +304,7 @@ fn choose(session: &mut SslRef, table: &Table) -> Result<bool, ErrorStack> {
     Ok(true)
 }
 
-/// Reads the authority that signs what a line makes.
+/// Loads the CA for `generate-certificates`.
 fn signer(
     (file, pass): (Option<&str>, &str),
     bind: &Bind,
@@ -322,7 +326,7 @@ fn signer(
     })
 }
 
-/// Reads a list, and the authorities that its lines name.
+/// Loads a crt-list and the CA files that its entries refer to.
 fn listed(path: &str, line: &Line, store: &Store, world: &dyn World) -> Result<(), String> {
     store.list(path, world)?;
     let list = store.files().lists.get(path).cloned().unwrap_or_default();
@@ -342,7 +346,7 @@ fn listed(path: &str, line: &Line, store: &Store, world: &dyn World) -> Result<(
     Ok(())
 }
 
-/// The certificate of a line `ssl-f-use`.
+/// Loads the certificate of an `ssl-f-use` directive.
 fn used(words: &[String], line: &Line, store: &Store, world: &dyn World) -> Result<Source, String> {
     let text = match words {
         [word, certificate, options @ ..] if word == "crt" => {

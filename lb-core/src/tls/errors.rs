@@ -1,6 +1,7 @@
-//! Errors of certificates by name, as OpenSSL numbers them (`x509_v_err_str`, `crt-ignore-err`, `ca-ignore-err`).
+//! Names and OpenSSL numbers of X.509 verification errors (`x509_v_err_str`, `crt-ignore-err`,
+//! `ca-ignore-err`).
 
-/// Names after `X509_V_ERR_`, from number 1 on.
+/// Error names without the `X509_V_ERR_` prefix, starting at number 1.
 const NAMES: &[&str] = &[
     "UNSPECIFIED",
     "UNABLE_TO_GET_ISSUER_CERT",
@@ -98,16 +99,16 @@ const NAMES: &[&str] = &[
     "EC_KEY_EXPLICIT_PARAMS",
 ];
 
-/// The prefix that configurations and answers have before each name.
+/// Prefix of every error name in the configuration and in output.
 const PREFIX: &str = "X509_V_ERR_";
 
-/// The number of an error's whole name.
+/// Returns the number of an error from its full name.
 pub(super) fn number(name: &str) -> Option<u32> {
     let name = name.strip_prefix(PREFIX)?;
     NAMES.iter().zip(1..).find(|(known, _)| **known == name).map(|(_, number)| number)
 }
 
-/// The whole name of an error; 0 is none, and a number without a name stands for itself.
+/// Returns an error's full name: `X509_V_OK` for 0, or the number itself if it is unknown.
 pub(crate) fn name(number: i64) -> String {
     let known = usize::try_from(number).ok().and_then(|number| NAMES.get(number.checked_sub(1)?));
     match known {

@@ -1,4 +1,4 @@
-//! Facts of a TLS session, for rules and logs.
+//! TLS session information for rules and logs.
 
 use super::blame::{self, Blamed};
 use super::failure::LibraryError;
@@ -8,47 +8,47 @@ use openssl::nid::Nid;
 use openssl::ssl::{NameType, SslRef};
 use openssl::x509::X509;
 
-/// Facts of a TLS session.
+/// Properties of a TLS session, captured at the end of the handshake.
 #[derive(Debug)]
 pub struct Facts {
-    /// The version's name.
+    /// Name of the protocol version.
     pub version: &'static str,
-    /// The cipher suite's name; `(NONE)` where none was agreed on.
+    /// Name of the cipher suite; `(NONE)` if none was negotiated.
     pub cipher: &'static str,
-    /// Bits of its key, and those of them that are secret.
+    /// The cipher's key size in bits: algorithm bits and secret bits.
     pub bits: (i32, i32),
-    /// The name that the client asked for.
+    /// The SNI sent by the client.
     pub server_name: Option<String>,
-    /// The protocol that ALPN has led to.
+    /// The protocol negotiated through ALPN.
     pub alpn: Option<Vec<u8>>,
-    /// The client has sent data before its handshake was over.
+    /// Whether the client sent early data.
     pub early: bool,
-    /// An earlier session goes on.
+    /// Whether the session was resumed.
     pub resumed: bool,
-    /// That session's id.
+    /// The TLS session id.
     pub session_id: Vec<u8>,
-    /// The result of verifying the peer's certificate; 0: good, or none was asked for.
+    /// Result of verifying the peer's certificate; 0 if it was valid or not requested.
     pub verified: i32,
-    /// Errors of the peer's certificates.
+    /// Verification errors in the peer's chain.
     pub(crate) blamed: Blamed,
     /// The peer's certificate.
     pub peer: Option<X509>,
-    /// Certificates that came with it; from a server, its own is the first of them.
+    /// The peer's certificate chain. It starts with the leaf only if the peer is a server.
     pub chain: Vec<X509>,
-    /// The authority that the peer's certificate was traced back to.
+    /// The root CA of the peer's verified chain.
     pub root: Option<X509>,
-    /// Our own.
+    /// The certificate that lb presented.
     pub own: Option<X509>,
-    /// The group of the key exchange, as the library numbers it; 0: none.
+    /// Key exchange group in OpenSSL's numbering; 0 if there is none.
     group: i64,
-    /// What the session has kept for expressions that ask for it.
+    /// Extra handshake data, captured only if sample fetches need it.
     pub(crate) told: Option<Box<Told>>,
-    /// The error of the library that ended the handshake.
+    /// The library error that ended the handshake, if any.
     pub error: Option<LibraryError>,
 }
 
 impl Facts {
-    /// Asks a session that has shaken hands, or failed to with an `error`.
+    /// Collects the properties of a session whose handshake has completed or failed with `error`.
     pub(crate) fn of(session: &SslRef, error: Option<LibraryError>) -> Self {
         let cipher = session.current_cipher();
         let bits = cipher.map(|cipher| cipher.bits());
@@ -73,7 +73,7 @@ impl Facts {
         }
     }
 
-    /// The name of the key exchange's group, in capitals as HAProxy has it.
+    /// Returns the key exchange group's name, in upper case as in HAProxy.
     pub(crate) fn group(&self) -> Option<String> {
         let known = GROUPS.iter().find(|(number, _)| *number == self.group).map(|(_, name)| *name);
         let named = || Nid::from_raw(self.group.try_into().ok()?).short_name().ok();
@@ -81,7 +81,7 @@ impl Facts {
     }
 }
 
-/// Groups that the library numbers but does not name, or names otherwise than TLS does.
+/// Groups that the library does not name, or names differently from the TLS registry.
 const GROUPS: &[(i64, &str)] = &[
     (Nid::X9_62_PRIME256V1.as_raw() as i64, "SECP256R1"),
     (UNNAMED | 0x11EB, "SECP256R1MLKEM768"),
@@ -89,5 +89,5 @@ const GROUPS: &[(i64, &str)] = &[
     (UNNAMED | 0x11ED, "SECP384R1MLKEM1024"),
 ];
 
-/// The library's mark of a group that it has only TLS's own number for.
+/// Marker bit for a group that has no NID and is identified by its TLS id.
 const UNNAMED: i64 = 0x100_0000;

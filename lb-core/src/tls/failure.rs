@@ -1,4 +1,4 @@
-//! Why there is no TLS session, in HAProxy's words.
+//! TLS handshake failures, with HAProxy's error codes and messages.
 
 use super::blame;
 use crate::net::Fault;
@@ -6,29 +6,29 @@ use crate::sys::library;
 use openssl::ssl::{Error, ErrorCode, SslRef};
 use std::fmt;
 
-/// Why a handshake has led to nothing.
+/// Reason why a TLS handshake failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
-    /// The handshake took too long.
+    /// The handshake timed out.
     Timeout,
-    /// The peer has ended the connection.
+    /// The peer closed the connection.
     Closed,
     /// The transport failed.
     Broken,
-    /// An authority of the peer's certificate is not good.
+    /// A CA certificate in the peer's chain failed verification.
     Authority,
-    /// The peer's certificate is not good.
+    /// The peer's own certificate failed verification.
     Certificate,
-    /// The server's certificate is for another name than its line says, or (true) than was asked for.
+    /// The server's certificate does not match the SNI (`true`) or `verifyhost` (`false`).
     Name(bool),
-    /// The library's code and reason.
+    /// Any other library error, with its code and reason.
     Refused(String),
-    /// There are as many sessions as `maxsslconn` allows.
+    /// The `maxsslconn` limit was reached.
     Full,
 }
 
 impl Failure {
-    /// Why `session` could not be made.
+    /// Classifies the handshake error of `session`.
     pub(crate) fn of(error: &Error, session: &SslRef) -> Self {
         let blamed = blame::of(session);
         match LibraryError::of(error) {
@@ -41,14 +41,15 @@ impl Failure {
         }
     }
 
-    /// The peer has only not gone on: `option dontlognull` passes over that.
+    /// Returns whether the peer merely closed or timed out, which `option dontlognull` does not
+    /// log.
     pub(crate) fn is_silent(&self) -> bool {
         matches!(self, Self::Timeout | Self::Closed)
     }
 }
 
 impl Failure {
-    /// HAProxy's number and words.
+    /// Returns HAProxy's error code and message.
     pub(crate) fn fault(&self) -> &'static Fault {
         match self {
             Self::Closed => &Fault { code: 24, text: "Connection closed during SSL handshake" },
@@ -70,7 +71,8 @@ impl Failure {
 }
 
 impl Failure {
-    /// The same where the peer is a server; none: it said nothing, of which HAProxy tells nothing.
+    /// Returns HAProxy's error for a handshake with a backend server, or `None` for a timeout,
+    /// which HAProxy does not report.
     pub(crate) fn of_server(&self) -> Option<&'static Fault> {
         match self {
             Self::Timeout => None,
@@ -80,16 +82,16 @@ impl Failure {
     }
 }
 
-/// Why there is no TLS session with a server.
+/// A failed TLS handshake with a server.
 #[derive(Debug)]
 pub(crate) struct Unshaken {
     pub(crate) why: Failure,
-    /// What the library says.
+    /// The underlying library error, if any.
     pub(crate) error: Option<LibraryError>,
 }
 
 impl Unshaken {
-    /// Why `session` could not be made; `asked`: a name was asked for.
+    /// Classifies the handshake error of `session`. `asked` is set if an SNI was sent.
     pub(crate) fn of(error: &Error, session: &SslRef, asked: bool) -> Self {
         let verdict = session.verify_result().as_raw();
         let is_misnamed = matches!(verdict, HOSTNAME_MISMATCH | IP_MISMATCH);
@@ -104,7 +106,7 @@ impl From<Failure> for Unshaken {
     }
 }
 
-/// Verdicts of the library on a certificate.
+/// X.509 verification result codes.
 const HOSTNAME_MISMATCH: i32 = 62;
 const IP_MISMATCH: i32 = 64;
 
@@ -118,17 +120,17 @@ impl fmt::Display for Failure {
     }
 }
 
-/// An error of the library that ended a handshake (`ssl_fc_err`, `ssl_fc_err_str`).
+/// A TLS library error that ended a handshake (`ssl_fc_err`, `ssl_fc_err_str`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LibraryError {
-    /// The number.
+    /// The library's numeric error code.
     pub code: u64,
-    /// The number, and what the library says of it.
+    /// The code and reason, formatted as OpenSSL does.
     pub text: String,
 }
 
 impl LibraryError {
-    /// The first of those that the library names.
+    /// Returns the first error in the library's error stack.
     pub(crate) fn of(error: &Error) -> Option<Self> {
         let first = error.ssl_error()?.errors().first()?;
         let (part, reason) =

@@ -1,4 +1,4 @@
-//! What sessions keep for expressions beyond what every session tells: their client's hello and their secrets (manual 7.3.4
+//! Captures the ClientHello and session secrets for sample fetches (manual 7.3.4
 //! "ssl_fc_cipherlist_bin", "ssl_fc_client_random", 3.2 "tune.ssl.keylog").
 
 use super::context::shown_by;
@@ -10,15 +10,15 @@ use openssl::ex_data::Index;
 use openssl::ssl::{Ssl, SslContext, SslContextBuilder, SslRef};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// A client's hello, each list cut at `tune.ssl.capture-buffer-size`.
+/// A captured ClientHello, with each list truncated to `tune.ssl.capture-buffer-size`.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hello {
-    /// The version that it names, as TLS numbers it.
+    /// The ClientHello's `legacy_version`.
     pub(crate) version: u16,
     pub(crate) ciphers: Vec<u8>,
-    /// Their names, one after the other.
+    /// Comma-separated cipher suite names.
     pub(crate) cipher_names: String,
-    /// Types of its extensions, two bytes each.
+    /// Extension types, two bytes each.
     pub(crate) extensions: Vec<u8>,
     pub(crate) groups: Vec<u8>,
     pub(crate) point_formats: Vec<u8>,
@@ -26,17 +26,17 @@ pub(crate) struct Hello {
     pub(crate) versions: Vec<u8>,
 }
 
-/// What a session keeps.
+/// Data captured during a handshake, stored in the session's ex-data.
 #[derive(Debug, Default)]
 struct Kept {
     hello: Option<Hello>,
     /// `tune.ssl.capture-buffer-size`.
     most: usize,
-    /// Secrets by the names that key logs give them.
+    /// Secrets with their key log labels.
     secrets: Mutex<Vec<(String, String)>>,
 }
 
-/// What expressions may ask of a session.
+/// Captured session data that is available to sample fetches.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Told {
     pub(crate) hello: Option<Hello>,
@@ -44,13 +44,13 @@ pub(crate) struct Told {
     pub(crate) client_random: Vec<u8>,
     pub(crate) server_random: Vec<u8>,
     pub(crate) master_key: Vec<u8>,
-    /// The name by which commands know the certificate that was shown.
+    /// Store name of the certificate that lb presented.
     pub(crate) certificate: Option<Arc<str>>,
-    /// The message that ended the handshake's first half (RFC 5929 3).
+    /// The `tls-unique` channel binding: the first Finished message (RFC 5929 3).
     pub(crate) unique: Vec<u8>,
 }
 
-/// True for fetches that read what only some sessions keep.
+/// Returns whether a sample fetch needs captured session data.
 pub(crate) fn is_kept(fetch: &str) -> bool {
     const ENDS: [&str; 6] =
         ["_random", "_session_key", "_unique_id", "_secret", "_traffic_secret_0", "_crtname"];
@@ -65,19 +65,19 @@ fn place() -> Result<Index<Ssl, Kept>, ErrorStack> {
     }
 }
 
-/// Has a session keep what expressions ask for.
+/// Enables capturing for a session.
 pub(crate) fn begin(session: &mut SslRef) -> Result<(), ErrorStack> {
     session.set_ex_data(place()?, Kept::default());
     Ok(())
 }
 
-/// Keeps the hello that has just come, if the session is to.
+/// Captures the ClientHello just received, if capturing is enabled for the session.
 pub(crate) fn hello(session: &mut SslRef, most: usize) {
     let Some(place) = place().ok().filter(|place| most > 0 && session.ex_data(*place).is_some()) else {
         return;
     };
     let cut = |bytes: &[u8]| cut(bytes, most);
-    // Lists stand behind their length, which has one byte or two.
+    // Skip the list's length prefix of one or two bytes.
     let list = |kind: u16, length: usize| {
         let content = sys::hello_extension(session, kind).unwrap_or_default();
         cut(content.get(length..).unwrap_or_default())
@@ -103,7 +103,7 @@ fn cut(bytes: &[u8], most: usize) -> Vec<u8> {
     bytes.iter().take(most).copied().collect()
 }
 
-/// A hello with its cipher suites, which AWS-LC has only told after the hello was kept.
+/// Returns the captured ClientHello, adding the cipher suites that AWS-LC provides only later.
 fn complete(kept: &Kept, session: &SslRef) -> Option<Hello> {
     let mut hello = kept.hello.clone()?;
     if hello.ciphers.is_empty() {
@@ -113,7 +113,7 @@ fn complete(kept: &Kept, session: &SslRef) -> Option<Hello> {
     Some(hello)
 }
 
-/// Names of cipher suites; those that the library does not know go by their numbers.
+/// Formats a list of cipher suites by name, or by number if unknown.
 fn names(session: &SslRef, ciphers: &[u8]) -> String {
     let name = |number: &[u8]| {
         let known = sys::library::cipher_name(session, number);
@@ -122,7 +122,7 @@ fn names(session: &SslRef, ciphers: &[u8]) -> String {
     ciphers.chunks_exact(2).map(name).collect::<Vec<_>>().join(",")
 }
 
-/// Where a context keeps its certificates.
+/// Returns the ex-data index under which a context stores its certificates.
 fn certificates() -> Result<Index<SslContext, Vec<Arc<Pair>>>, ErrorStack> {
     static PLACE: OnceLock<Index<SslContext, Vec<Arc<Pair>>>> = OnceLock::new();
     match PLACE.get() {
@@ -131,7 +131,7 @@ fn certificates() -> Result<Index<SslContext, Vec<Arc<Pair>>>, ErrorStack> {
     }
 }
 
-/// Has sessions of a context know the names of its certificates.
+/// Attaches its certificates to a context, so that sessions can report their names.
 pub(crate) fn name(context: &mut SslContextBuilder, pairs: &[Arc<Pair>]) -> Result<(), ErrorStack> {
     context.set_ex_data(certificates()?, pairs.to_vec());
     Ok(())
@@ -142,21 +142,21 @@ fn certificate(session: &SslRef) -> Option<Arc<str>> {
     shown_by(pairs, session.certificate()).map(|pair| Arc::clone(&pair.name))
 }
 
-/// Keeps a line of a key log: a name, the client's random bytes, and a secret.
+/// Stores the secret from a key log line: label, client random and secret.
 pub(crate) fn secret(session: &SslRef, line: &str) {
     let mut words = line.split(' ');
     if let (Some(name), Some(_), Some(secret)) = (words.next(), words.next(), words.next())
         && let Some(kept) = place().ok().and_then(|place| session.ex_data(place))
     {
         let mut secrets = kept.secrets.lock().unwrap_or_else(PoisonError::into_inner);
-        // A session has a handful; updates of keys bring more, which nobody asks for.
+        // A handshake yields only a few secrets; ignore the unbounded ones from key updates.
         if secrets.len() < 16 {
             secrets.push((name.to_owned(), secret.to_owned()));
         }
     }
 }
 
-/// What a session has kept; none: it was not to.
+/// Returns a session's captured data, or `None` if capturing was not enabled.
 pub(crate) fn of(session: &SslRef) -> Option<Box<Told>> {
     let kept = session.ex_data(place().ok()?)?;
     let random = |read: &dyn Fn(&mut [u8]) -> usize| {
@@ -165,7 +165,7 @@ pub(crate) fn of(session: &SslRef) -> Option<Box<Told>> {
         bytes.truncate(length);
         bytes
     };
-    // As in HAProxy, on either side.
+    // As in HAProxy, the same rule applies on the client and server side.
     let unique = match session.session_reused() {
         true => random(&|bytes| session.finished(bytes)),
         false => random(&|bytes| session.peer_finished(bytes)),

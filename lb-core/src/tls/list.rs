@@ -1,30 +1,31 @@
-//! Lists of certificates (manual 5.1 "crt-list"): a file, its options in brackets, and the names that it is for.
+//! Parses crt-lists (manual 5.1 "crt-list"). Each line has a certificate, options in brackets and
+//! SNI filters.
 
 use super::pair::Part;
 
-/// A line of a list.
+/// One entry of a crt-list.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Item {
-    /// The certificate as it is named there.
+    /// The certificate's name as written in the list.
     pub(crate) certificate: String,
-    /// Options: names with their values, empty where they take none.
+    /// Option names and values; the value is empty for flags.
     pub(crate) options: Vec<(&'static str, String)>,
-    /// Names to be used in place of those in the certificate.
+    /// SNI filters, which replace the names in the certificate.
     pub(crate) names: Vec<String>,
-    /// The number of its line; 0 in a folder.
+    /// Line number; 0 for a directory entry.
     pub(crate) line: usize,
 }
 
-/// A list, or a folder that is one.
+/// A crt-list, or a certificate directory treated as one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct List {
     pub(crate) is_folder: bool,
-    /// How many lines it has had.
+    /// Highest line number assigned so far.
     pub(crate) lines: usize,
     pub(crate) items: Vec<Item>,
 }
 
-/// Options that a list may have, in the order in which they are shown, and whether they take a value.
+/// Supported crt-list options in display order, and whether each takes a value.
 const OPTIONS: [(&str, bool); 22] = [
     ("alpn", true),
     ("no-alpn", false),
@@ -50,14 +51,15 @@ const OPTIONS: [(&str, bool); 22] = [
     ("jwt", true),
 ];
 
-/// Options that concern a certificate's files, not sessions. Lists show `ocsp-update` alone of them.
+/// Options that refer to a certificate's files rather than sessions. `show ssl crt-list` displays
+/// only `ocsp-update` of these.
 const OF_FILES: [&str; 7] = ["ca-verify-file", "key", "ocsp", "issuer", "sctl", "ocsp-update", "jwt"];
 
 impl Item {
-    /// Reads a line; none: it is empty or a comment.
+    /// Parses a crt-list line. Returns `None` for a blank line or comment.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Describes the syntax error.
     pub(crate) fn read(text: &str, line: usize) -> Result<Option<Self>, String> {
         let text = text.split('#').next().unwrap_or_default().trim();
         if text.is_empty() {
@@ -93,28 +95,28 @@ impl Item {
         Ok(Some(Self { certificate: file.to_owned(), options, names, line }))
     }
 
-    /// Files that its options name.
+    /// Returns the companion files named in the options.
     pub(crate) fn files(&self) -> Vec<(Part, String)> {
         let part = |name: &str| Part::ALL.iter().find(|(end, _)| *end == name).map(|(_, part)| *part);
         self.options.iter().filter_map(|(name, value)| Some((part(name)?, value.clone()))).collect()
     }
 
-    /// Whether it wants OCSP responses to be asked for anew.
+    /// Returns the `ocsp-update` setting, if given.
     pub(crate) fn updates(&self) -> Option<bool> {
         self.options.iter().rfind(|(name, _)| *name == "ocsp-update").map(|(_, value)| value == "on")
     }
 
-    /// Whether converters may use its key for tokens.
+    /// Returns whether JWT converters may use the certificate's key (`jwt on`).
     pub(crate) fn opens_tokens(&self) -> bool {
         self.options.iter().rfind(|(name, _)| *name == "jwt").is_some_and(|(_, value)| value == "on")
     }
 
-    /// Options of sessions.
+    /// Returns the options that affect TLS sessions.
     pub(crate) fn settings(&self) -> impl Iterator<Item = &(&'static str, String)> {
         self.options.iter().filter(|(name, _)| *name == "ca-verify-file" || !OF_FILES.contains(name))
     }
 
-    /// The line as a file would have it.
+    /// Formats the entry as a crt-list line.
     pub(crate) fn text(&self) -> String {
         let options: Vec<_> = self
             .options
@@ -124,7 +126,7 @@ impl Item {
         format!("{} [{}] {}", self.certificate, options.join(" "), self.names.join(" "))
     }
 
-    /// The line as `show ssl crt-list` has it, with its number if wanted.
+    /// Formats the entry for `show ssl crt-list`, optionally with its line number.
     pub(crate) fn show(&self, numbered: bool) -> String {
         let mut text = self.certificate.clone();
         if numbered {
@@ -147,10 +149,10 @@ impl Item {
     }
 }
 
-/// Reads a list.
+/// Parses a crt-list file.
 ///
 /// # Errors
-/// The number of the line that is wrong, and why.
+/// Returns the number of the invalid line and the reason.
 pub(crate) fn read(text: &str) -> Result<Vec<Item>, (usize, String)> {
     if !text.is_empty() && !text.ends_with('\n') {
         let (line, last) = text.lines().enumerate().last().map_or((1, ""), |(at, last)| (at + 1, last));

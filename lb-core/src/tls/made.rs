@@ -1,5 +1,5 @@
-//! Certificates that are made for the names that clients ask for (manual 5.1 "generate-certificates", "ca-sign-file",
-//! 3.2 "tune.ssl.ssl-ctx-cache-size").
+//! Certificates generated on demand for a client's SNI (manual 5.1 "generate-certificates",
+//! "ca-sign-file", 3.2 "tune.ssl.ssl-ctx-cache-size").
 
 use super::beside;
 use super::pair::{self, Draft, Pair};
@@ -24,26 +24,26 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// How many made certificates are kept where the global section does not say.
+/// Default number of generated certificates to cache.
 pub(crate) const KEPT: usize = 1000;
 
-/// The longest common name (RFC 5280, `ub-common-name`).
+/// Maximum length of a common name (RFC 5280, `ub-common-name`).
 const COMMON: usize = 64;
 
 /// Thirty days, in seconds.
 const MONTH: i64 = 30 * 86_400;
 
-/// The longest name of a host (RFC 1035 2.3.4).
+/// Maximum length of a host name (RFC 1035 2.3.4).
 const HOST: usize = 253;
 
-/// The authority of a line, which signs what is made.
+/// The CA that signs a `bind` line's generated certificates.
 pub(crate) struct Signer(Pair);
 
 impl Signer {
-    /// Reads the file of an authority with its key, which `pass` opens.
+    /// Loads a CA certificate and its key, which is decrypted with `pass`.
     ///
     /// # Errors
-    /// What is wrong with it, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn read(
         file: &str,
         pass: &str,
@@ -59,7 +59,7 @@ impl Signer {
         draft.finish(file).map(|(pair, _)| Self(pair))
     }
 
-    /// A certificate for a host, with a key that is there already.
+    /// Issues a certificate for `host` with an existing key.
     fn certify(&self, host: &str, key: &PKeyRef<Private>) -> Result<X509, ErrorStack> {
         let authority = &self.0.certificate;
         let mut subject = X509NameBuilder::new()?;
@@ -77,7 +77,7 @@ impl Signer {
         builder.set_subject_name(&subject.build())?;
         builder.set_issuer_name(authority.subject_name())?;
         builder.set_pubkey(key)?;
-        // Clients' clocks may be late.
+        // Backdate the certificate by a day to allow for clock skew.
         let now = clock::unix_seconds();
         builder.set_not_before(&*Asn1Time::from_unix(now - 86_400)?)?;
         builder.set_not_after(&*Asn1Time::from_unix(now + 365 * 86_400)?)?;
@@ -101,15 +101,16 @@ impl Signer {
     }
 }
 
-/// What a certificate was made for: the maker's number, the month, as certificates end after a year, and the host.
+/// Cache key: generator id, month and host. The month forces reissue well before the one-year
+/// expiry.
 type Key = (u64, i64, String);
 
-/// What was made last, for all lines of a plan.
+/// LRU cache of generated certificates, shared by all `bind` lines of a plan.
 pub(crate) struct Cache {
     kept: Mutex<LruCache<Key, Arc<Choice>>>,
-    /// How many may be kept.
+    /// Maximum number of entries.
     size: usize,
-    /// How many makers there were.
+    /// Counter for assigning generator ids.
     makers: AtomicU64,
 }
 
@@ -137,13 +138,13 @@ impl Default for Cache {
     }
 }
 
-/// Makes certificates for a line as it is now.
+/// Generates certificates for one version of a `bind` line's configuration.
 pub(crate) struct Maker {
     signer: Arc<Signer>,
     cache: Arc<Cache>,
-    /// What it is known by in the cache.
+    /// This generator's id in cache keys.
     number: u64,
-    /// The line's default, whose key and settings all have.
+    /// The default certificate, whose key and settings all generated certificates share.
     like: Arc<Choice>,
 }
 
@@ -153,12 +154,12 @@ impl Maker {
         Self { signer: Arc::clone(signer), cache: Arc::clone(cache), number, like }
     }
 
-    /// A maker for a line with another default.
+    /// Returns a new generator whose default certificate is replaced through `with`.
     pub(crate) fn anew(&self, with: impl Fn(&Arc<Choice>) -> Arc<Choice>) -> Self {
         Self::new(&self.signer, &self.cache, with(&self.like))
     }
 
-    /// The certificate for a host; none: it is no name of one.
+    /// Returns a cached or new certificate for `host`, or `None` if it is not a valid host name.
     pub(crate) fn choose(&self, host: &str) -> Option<Arc<Choice>> {
         if !is_host(host) {
             return None;
@@ -167,7 +168,8 @@ impl Maker {
         if let Some(known) = self.cache.find(&key) {
             return Some(known);
         }
-        // Others may make the same meanwhile: signing holds nobody up who finds his own.
+        // Sign without holding the lock, so that cache hits are not blocked; another thread may
+        // duplicate the work.
         let made = Arc::new(self.make(&key.2)?);
         self.cache.keep(key, &made);
         Some(made)
@@ -189,7 +191,7 @@ impl Maker {
     }
 }
 
-/// A name that a certificate can be made for.
+/// Returns whether a certificate can be generated for `name`.
 fn is_host(name: &str) -> bool {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'.');
     !name.is_empty() && name.len() <= HOST && name.bytes().all(fits)

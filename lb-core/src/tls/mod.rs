@@ -1,7 +1,7 @@
-//! TLS: certificates, what lines say of it, and the contexts that sessions are made of (manual 5.1, 5.2).
+//! TLS certificates, settings and contexts (manual 5.1, 5.2).
 //!
-//! The library is named here and in [`crate::net::Tls`], which carries the bytes; everybody else sees [`Facts`]. In what OpenSSL and
-//! AWS-LC differ, `sys::library` has for both under the same names.
+//! The TLS library is used here and in [`crate::net::Tls`], which performs the I/O; other code sees
+//! only [`Facts`]. `sys::library` hides the differences between OpenSSL and AWS-LC.
 
 mod account;
 mod authorities;
@@ -49,17 +49,18 @@ pub(crate) use updates::{OUTCOMES, Update};
 
 use crate::sys::library;
 
-/// Why a keyword is refused for which this build's library has nothing.
+/// Returns the error message for a keyword that this build's TLS library does not support.
 pub(crate) fn lacks(name: &str) -> Option<&'static str> {
     library::LACKS.iter().find(|(known, _)| *known == name).map(|(_, why)| *why)
 }
 
-/// The library's name and version, as it says them itself: `OpenSSL 3.6.0 1 Oct 2025`.
+/// Returns the TLS library's version string, such as `OpenSSL 3.6.0 1 Oct 2025`.
 pub fn library() -> &'static str {
     openssl::version::version()
 }
 
-/// The library's name, and the version of OpenSSL whose interface it has: what conditions in files ask for.
+/// Returns the TLS library's name and the OpenSSL API version it implements, for configuration
+/// conditions.
 pub fn interface() -> (&'static str, &'static str) {
     let (name, version) = library().split_once(' ').unwrap_or_default();
     (name, library::INTERFACE.or(version.split(' ').next()).unwrap_or_default())

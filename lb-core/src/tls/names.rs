@@ -1,15 +1,15 @@
-//! Names of certificates, by which a client's server name finds its own.
+//! SNI index: maps server names to certificates.
 
 use std::collections::HashMap;
 use std::hash::Hash;
 
-/// Certificates by the names that they are for: whole names, and those of which the first part is open.
+/// Certificates indexed by exact and wildcard names.
 #[derive(Debug)]
 pub(crate) struct Names<T> {
     whole: HashMap<String, Vec<T>>,
-    /// Behind the star of `*.example.com`, its dot included.
+    /// Wildcard entries, keyed by the suffix after the `*`, such as `.example.com`.
     open: HashMap<String, Vec<T>>,
-    /// Names that are left out of an open one, with the certificate that leaves them out.
+    /// Negative filters: names excluded from a certificate's wildcards.
     without: HashMap<String, Vec<T>>,
 }
 
@@ -20,7 +20,7 @@ impl<T> Default for Names<T> {
 }
 
 impl<T: Copy + Eq + Hash> Names<T> {
-    /// Adds a name of a certificate: `example.com`, `*.example.com`, or `!name` for one that it is not for.
+    /// Adds a certificate under `example.com` or `*.example.com`, or excludes it with `!name`.
     pub(crate) fn add(&mut self, name: &str, certificate: T) {
         let name = name.to_ascii_lowercase();
         let (table, name) = match name.strip_prefix('!') {
@@ -36,8 +36,8 @@ impl<T: Copy + Eq + Hash> Names<T> {
         }
     }
 
-    /// The certificates for a name: first those that have it whole, then those of an open one. A client that can verify
-    /// none of the first kind may get one of the second.
+    /// Returns the certificates for a name, exact matches first. A client that supports none of
+    /// those may get a wildcard match.
     pub(crate) fn find(&self, name: &str) -> Vec<T> {
         let name = name.to_ascii_lowercase();
         let whole = self.whole.get(&name).map_or(&[][..], Vec::as_slice);
@@ -48,7 +48,7 @@ impl<T: Copy + Eq + Hash> Names<T> {
         whole.iter().chain(open).copied().collect()
     }
 
-    /// Each set of certificates that some name finds.
+    /// Iterates over every set of certificates that a lookup can return.
     pub(crate) fn sets(&self) -> impl Iterator<Item = Vec<T>> {
         let named = self.whole.keys().chain(self.without.keys()).map(|name| self.find(name));
         named.chain(self.open.values().cloned())

@@ -1,4 +1,4 @@
-//! OCSP responses that are sent with certificates (manual 5.1 "crt", RFC 6960).
+//! OCSP responses for stapling (manual 5.1 "crt", RFC 6960).
 
 use crate::sys;
 use openssl::error::ErrorStack;
@@ -9,15 +9,15 @@ use openssl::x509::store::X509StoreBuilder;
 use openssl::x509::verify::X509VerifyFlags;
 use openssl::x509::{X509, X509Ref};
 
-/// The id of a certificate that its authority has signed.
+/// Computes the OCSP id of a certificate from the certificate and its issuer.
 pub(crate) fn id(certificate: &X509Ref, issuer: &X509Ref) -> Option<OcspCertId> {
     OcspCertId::from_cert(MessageDigest::sha1(), certificate, issuer).ok()
 }
 
-/// Checks that a response can be sent for the certificate of that id.
+/// Checks that a response is valid for stapling with the certificate `id`.
 ///
 /// # Errors
-/// Why not, in HAProxy's words.
+/// Returns HAProxy's error message.
 pub(crate) fn check(response: &[u8], id: &OcspCertId) -> Result<(), &'static str> {
     let response = OcspResponse::from_der(response).map_err(|_| "Unable to parse OCSP response")?;
     if response.status() != OcspResponseStatus::SUCCESSFUL {
@@ -33,7 +33,7 @@ pub(crate) fn check(response: &[u8], id: &OcspCertId) -> Result<(), &'static str
     if found.next_update().is_none() {
         return Err("OCSP single response: missing nextupdate");
     }
-    // Clocks may be a few minutes apart.
+    // Allow five minutes of clock skew.
     found.check_validity(300, None).map_err(|_| "OCSP single response: no longer valid.")
 }
 
@@ -48,7 +48,7 @@ pub(crate) fn verify(response: &[u8], issuer: &X509) -> Result<(), ErrorStack> {
     OcspResponse::from_der(response)?.basic()?.verify(&signers, &trusted.build(), OcspFlag::NO_EXPLICIT)
 }
 
-/// When a response is to be followed by another, in seconds.
+/// Returns a response's `nextUpdate` in seconds since 1970.
 pub(crate) fn end(response: &[u8], id: &OcspCertId) -> Option<i64> {
     let basic = OcspResponse::from_der(response).ok()?.basic().ok()?;
     let text = basic.find_status(id)?.next_update()?.to_string();
@@ -56,27 +56,27 @@ pub(crate) fn end(response: &[u8], id: &OcspCertId) -> Option<i64> {
     Some(time.to_zoned(jiff::tz::TimeZone::UTC).ok()?.timestamp().as_second())
 }
 
-/// A response in words; none: it is none.
+/// Formats a DER response as text, or returns `None` if it cannot be parsed.
 pub(crate) fn text(response: &[u8]) -> Option<String> {
     sys::ocsp_text(&*OcspResponse::from_der(response).ok()?)
 }
 
-/// Hashes of the issuer's name and key, and the serial number, of an id in DER.
+/// Splits a DER certificate id into the issuer name hash, issuer key hash and serial number.
 pub(crate) fn parts(id: &[u8]) -> Option<(&[u8], &[u8], &[u8])> {
-    // A sequence begins with a sequence, the algorithm, and goes on with three values, each behind its type and length.
+    // The id is a SEQUENCE of the hash algorithm followed by the three values.
     let (_, rest) = value(value(id)?.0)?;
     let (name, rest) = value(rest)?;
     let (key, rest) = value(rest)?;
     Some((name, key, value(rest)?.0))
 }
 
-/// The first value of less than 128 bytes, and what follows it.
+/// Splits off the content of the first DER value, which must be shorter than 128 bytes.
 fn value(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
     let [_, length @ ..0x80, rest @ ..] = bytes else { return None };
     rest.split_at_checked(usize::from(*length))
 }
 
-/// Bytes as hexadecimal digits.
+/// Encodes bytes as hexadecimal.
 pub(crate) fn hex(bytes: &[u8], capitals: bool) -> String {
     bytes.iter().map(|byte| if capitals { format!("{byte:02X}") } else { format!("{byte:02x}") }).collect()
 }

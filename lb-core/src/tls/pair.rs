@@ -1,4 +1,4 @@
-//! Certificates with their keys and what goes with them, from files as HAProxy names and arranges them (manual 5.1 "crt",
+//! Loads certificates, keys and companion files following HAProxy's conventions (manual 5.1 "crt",
 //! 3.1 "ssl-load-extra-files", 3.12.1).
 
 use super::settings::Defaults;
@@ -18,7 +18,7 @@ use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-/// Files that a certificate was read from, as they are shown.
+/// Paths of the files that a certificate was loaded from, for display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Files {
     pub(crate) certificate: Option<String>,
@@ -28,7 +28,7 @@ pub(crate) struct Files {
     pub(crate) sctl: Option<String>,
 }
 
-/// A kind of content beside a certificate, by the end of its file's name.
+/// Kind of a certificate's companion file, identified by its extension.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Part {
     Key,
@@ -42,48 +42,48 @@ impl Part {
         [("key", Self::Key), ("ocsp", Self::Ocsp), ("issuer", Self::Issuer), ("sctl", Self::Sctl)];
 }
 
-/// Parts of a certificate that may not be complete yet.
+/// A certificate and its associated data, possibly still incomplete.
 #[derive(Clone, Default)]
 pub(crate) struct Draft {
     pub(crate) certificate: Option<X509>,
-    /// Authorities that are sent with it.
+    /// Intermediate certificates sent with the leaf.
     pub(crate) chain: Vec<X509>,
     pub(crate) key: Option<PKey<Private>>,
-    /// Parameters for Diffie-Hellman.
+    /// Diffie-Hellman parameters.
     pub(crate) parameters: Option<Arc<Dh<Params>>>,
-    /// The authority that has signed it, where the chain has none.
+    /// The issuer's certificate, if it is not in the chain.
     pub(crate) issuer: Option<X509>,
     /// An OCSP response in DER.
     pub(crate) ocsp: Option<Vec<u8>>,
-    /// Timestamps of logs that have seen it (RFC 6962 3.3).
+    /// Signed certificate timestamp list (RFC 6962 3.3).
     pub(crate) sctl: Option<Vec<u8>>,
     pub(crate) files: Files,
     pub(crate) provenance: Option<super::Provenance>,
 }
 
-/// A certificate that can be shown: it has its key.
+/// A certificate with its matching private key, ready for use.
 pub(crate) struct Pair {
-    /// What commands know it by.
+    /// Name in the certificate store and in the runtime API.
     pub(crate) name: Arc<str>,
     pub(crate) certificate: X509,
     pub(crate) key: PKey<Private>,
-    /// All that it is made of.
+    /// All the data that this certificate was built from.
     pub(crate) parts: Draft,
-    /// The names that it is for, in lower case: those of hosts, and the common one.
+    /// The certificate's DNS alternative names and common names, in lower case.
     pub(crate) names: Vec<String>,
-    /// The id for OCSP in DER, where a response goes with it.
+    /// The DER-encoded OCSP id; set if stapling is enabled for this certificate.
     pub(crate) ocsp_id: OnceLock<Vec<u8>>,
-    /// The response that clients get. Commands may give another.
+    /// The OCSP response to staple, which can be replaced at run time.
     pub(crate) ocsp: ArcSwapOption<Vec<u8>>,
-    /// `nextUpdate` of that response in seconds since 1970.
+    /// `nextUpdate` of the OCSP response, in seconds since 1970.
     ocsp_expires: AtomicI64,
 }
 
 impl Draft {
-    /// Reads the text of a certificate's file; `file` names it.
+    /// Parses a PEM certificate file. `file` is used in error messages.
     ///
     /// # Errors
-    /// There is no certificate in it: why, in HAProxy's words.
+    /// Returns HAProxy's error message if the text contains no valid certificate.
     pub(crate) fn read(text: &[u8], file: &str) -> Result<Self, String> {
         let wrong = |why: String| format!("unable to load certificate from file '{file}': {why}.");
         let mut certificates = self::certificates(text).map_err(|error| wrong(told(&error)))?.into_iter();
@@ -100,7 +100,7 @@ impl Draft {
         })
     }
 
-    /// Takes the content of a file beside the certificate; false: it is none of that kind.
+    /// Adds the content of a companion file. Returns `false` if it is invalid for `part`.
     pub(crate) fn take(&mut self, part: Part, content: &[u8]) -> bool {
         match part {
             Part::Key => match key(content) {
@@ -124,10 +124,10 @@ impl Draft {
         true
     }
 
-    /// The text of a file that has the certificate, its chain, its key and its parameters.
+    /// Encodes the certificate, chain, key and DH parameters as PEM.
     ///
     /// # Errors
-    /// There is no memory for it.
+    /// Fails if the TLS library runs out of memory.
     pub(crate) fn text(&self) -> Result<String, ErrorStack> {
         let mut text =
             self.provenance.as_ref().map(super::Provenance::comment).unwrap_or_default().into_bytes();
@@ -143,25 +143,26 @@ impl Draft {
         Ok(String::from_utf8_lossy(&text).into_owned())
     }
 
-    /// What goes with it in files of their own, by the ends of their names.
+    /// Returns the extensions and contents of the issuer, OCSP and SCTL companion files.
     pub(crate) fn beside(&self) -> Vec<(String, Vec<u8>)> {
         let issuer = self.issuer.as_ref().and_then(|issuer| issuer.to_pem().ok());
         let parts = [("issuer", issuer), ("ocsp", self.ocsp.clone()), ("sctl", self.sctl.clone())];
         parts.into_iter().filter_map(|(end, content)| Some((end.to_owned(), content?))).collect()
     }
 
-    /// The authority that has signed the certificate, of those that came with it.
+    /// Returns the issuer's certificate from the chain or the issuer file.
     pub(crate) fn signer(&self) -> Option<&X509> {
         let certificate = self.certificate.as_ref()?;
         let has_signed = |authority: &&X509| authority.issued(certificate) == X509VerifyResult::OK;
-        // One that was named is taken at its word; a response for another is refused later.
+        // An explicit issuer is not checked here; a mismatching OCSP response is rejected later.
         self.chain.iter().find(has_signed).or(self.issuer.as_ref())
     }
 
-    /// Makes it one that can be shown, and says what of it is left out.
+    /// Validates the draft and converts it to a usable certificate called `name`. Also returns a
+    /// warning if the OCSP response is ignored.
     ///
     /// # Errors
-    /// Something is missing, or does not fit: what, in HAProxy's words. `name` is what it is known by.
+    /// Returns HAProxy's error message if a part is missing or inconsistent.
     pub(crate) fn finish(self, name: &str) -> Result<(Pair, Option<String>), String> {
         let (Some(certificate), Some(key)) = (self.certificate.clone(), self.key.clone()) else {
             return Err(format!("No Private Key found in '{name}.key'."));
@@ -210,7 +211,7 @@ impl Pair {
         }
         self.certificate.not_after() > other.certificate.not_after()
     }
-    /// The kind of its key: a client may be able to verify one kind and not another.
+    /// Returns the key type. Clients may support only some types.
     pub(crate) fn kind(&self) -> Id {
         self.key.id()
     }
@@ -228,23 +229,23 @@ impl Pair {
         is_current.then(|| self.ocsp.load_full()).flatten()
     }
 
-    /// Has it get responses, also where no file has one.
+    /// Enables OCSP stapling even though no response has been loaded yet.
     pub(crate) fn await_response(&self) {
         if let Some(id) = self.identity().and_then(|id| crate::sys::ocsp_id(&id)) {
             let _ = self.ocsp_id.set(id);
         }
     }
 
-    /// The id for OCSP, where its authority is known.
+    /// Returns the OCSP certificate id, if the issuer is known.
     pub(crate) fn identity(&self) -> Option<OcspCertId> {
         ocsp::id(&self.certificate, self.parts.signer()?)
     }
 }
 
-/// Reads a certificate's file, and the files beside it that the global section wants.
+/// Loads a certificate file and the companion files that `ssl-load-extra-files` enables.
 ///
 /// # Errors
-/// A file is missing or wrong: why, in HAProxy's words.
+/// Returns HAProxy's error message if a file is missing or invalid.
 pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result<Draft, String> {
     let text = world.read(Path::new(file)).map_err(|error| {
         format!("unable to stat SSL certificate from file '{file}' : {}.", reason(&error))
@@ -254,7 +255,7 @@ pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result
     let has_key = draft.key.is_some();
     draft.files.key = Some(file.to_owned()).filter(|_| has_key);
     for (end, part) in Part::ALL {
-        // The issuer is wanted for OCSP alone.
+        // The issuer is only needed for OCSP.
         let is_wanted = match part {
             Part::Key => !has_key,
             Part::Issuer => draft.ocsp.is_some() && draft.signer().is_none(),
@@ -285,10 +286,10 @@ pub(crate) fn read(file: &str, defaults: &Defaults, world: &dyn World) -> Result
     Ok(draft)
 }
 
-/// Reads a certificate from the files that its options name (manual 3.12.1).
+/// Loads a certificate with explicitly named companion files (manual 3.12.1).
 ///
 /// # Errors
-/// A file is missing or wrong: why, in HAProxy's words.
+/// Returns HAProxy's error message if a file is missing or invalid.
 pub(crate) fn read_named(
     file: &str,
     named: &[(Part, String)],
@@ -348,7 +349,7 @@ pub(crate) fn certificates(text: &[u8]) -> Result<Vec<X509>, ErrorStack> {
     Ok(all)
 }
 
-/// Encodes an authority in PEM, as a `TRUSTED CERTIFICATE` if it has trust settings.
+/// Encodes a CA certificate in PEM, as a `TRUSTED CERTIFICATE` if it has trust settings.
 pub(crate) fn authority_pem(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack> {
     let der = crate::sys::der_with_trust(certificate)?;
     if der == certificate.to_der()? {
@@ -359,7 +360,7 @@ pub(crate) fn authority_pem(certificate: &X509Ref) -> Result<Vec<u8>, ErrorStack
         .into_bytes())
 }
 
-/// The names of a certificate.
+/// Returns a certificate's DNS alternative names and common names, sorted and in lower case.
 fn names(certificate: &X509Ref) -> Vec<String> {
     let alternatives = certificate.subject_alt_names();
     let hosts = alternatives.iter().flatten().filter_map(|name| name.dnsname().map(str::to_ascii_lowercase));
@@ -371,19 +372,20 @@ fn names(certificate: &X509Ref) -> Vec<String> {
     all
 }
 
-/// The first key in a text; none that needs a pass phrase, for nobody is there to type it.
+/// Parses the first private key in a PEM text. Encrypted keys are rejected instead of prompting for
+/// a passphrase.
 fn key(text: &[u8]) -> Option<PKey<Private>> {
     memchr::memmem::find(text, b"PRIVATE KEY-----")?;
     PKey::private_key_from_pem_callback(text, |_| Ok(0)).ok()
 }
 
-/// The library's reason, without its codes.
+/// Returns the reason of a TLS library error, without its codes.
 pub(crate) fn told(error: &ErrorStack) -> String {
     let last = error.errors().last();
     last.and_then(library::reason).unwrap_or_else(|| "not in PEM form".to_owned())
 }
 
-/// The system's words without Rust's number behind them.
+/// Returns an I/O error's description without Rust's `(os error N)` suffix.
 pub(crate) fn reason(error: &io::Error) -> String {
     error
         .raw_os_error()

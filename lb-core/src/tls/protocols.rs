@@ -1,18 +1,19 @@
-//! Protocols for ALPN (manual 5.1 "alpn").
+//! ALPN protocol lists (manual 5.1 "alpn").
 
-/// A list of protocols in their order, each name behind its length as TLS has it.
+/// An ALPN protocol list in wire format, in order of preference.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Protocols(Vec<u8>);
 
-/// Protocols that lb speaks itself: to clients, and to servers.
+/// HTTP versions that lb supports towards clients and towards servers.
 pub(crate) const TO_CLIENTS: &[&str] = &["h2", "http/1.1"];
 pub(crate) const TO_SERVERS: &[&str] = &["h2", "http/1.1"];
 
 impl Protocols {
-    /// Reads a comma-separated list; `speaks_http`: a health check speaks to the server.
+    /// Parses a comma-separated list. With `speaks_http`, keeps only the protocols that HTTP checks
+    /// support.
     ///
     /// # Errors
-    /// A name has no length that TLS could carry.
+    /// Fails if a name is empty or longer than 255 bytes.
     pub(crate) fn read(list: &str, speaks_http: bool) -> Result<Self, String> {
         let mut wire = Vec::new();
         for name in list.split(',') {
@@ -27,14 +28,15 @@ impl Protocols {
         Ok(read)
     }
 
-    /// Leaves of the protocols those that lb speaks itself: a peer that chose another could not be answered.
+    /// Keeps only the protocols in `spoken`, because lb could not serve a peer that selected
+    /// another.
     pub(crate) fn keep(&mut self, spoken: &[&str]) {
         let is_spoken = |name: &&[u8]| spoken.iter().any(|one| one.as_bytes() == *name);
         let kept = self.names().filter(is_spoken).flat_map(|name| [&[name.len() as u8], name].concat());
         self.0 = kept.collect();
     }
 
-    /// The list as it is sent; empty: nothing is offered.
+    /// Returns the list in wire format. An empty list disables ALPN.
     pub(crate) fn wire(&self) -> &[u8] {
         &self.0
     }
@@ -47,13 +49,13 @@ impl Protocols {
         self.names().any(|name| name == protocol)
     }
 
-    /// The first of these protocols that a client offers as well.
+    /// Returns the first protocol in this list that the client also offers.
     pub(crate) fn choose<'a>(&self, offered: &'a [u8]) -> Option<&'a [u8]> {
         self.names().find_map(|own| names(offered).find(|name| *name == own))
     }
 }
 
-/// Names that stand behind their lengths.
+/// Iterates over a list of length-prefixed names.
 fn names(mut list: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (&length, rest) = list.split_first()?;

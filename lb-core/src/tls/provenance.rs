@@ -1,7 +1,7 @@
-//! The ACME order that produced a certificate, kept as a comment in its PEM text.
+//! The ACME order that produced a certificate, stored as a comment in its PEM text.
 //!
-//! The comment travels with the certificate to disk and to other nodes, so that any node can
-//! decide after a restart whether the configuration still asks for the same certificate.
+//! The comment is written to disk and replicated with the certificate, so that after a restart any
+//! node can determine whether the certificate still matches the configuration.
 
 const PREFIX: &str = "# acme: ";
 

@@ -1,4 +1,4 @@
-//! Settings of TLS: of a `bind` or `server` line, or of one in a list of certificates.
+//! TLS settings of `bind` lines, `server` lines and crt-list entries.
 
 use super::beside::Issuers;
 use super::blame::{self, Ignored};
@@ -9,77 +9,77 @@ use haproxy_cfg_parser::model::{Class, Config, Place, Word};
 use std::collections::HashMap;
 use std::sync::Arc;
 
-/// Whether the peer must have a certificate.
+/// Peer certificate verification mode (`verify`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) enum Verify {
-    /// None is asked for.
+    /// No certificate is requested or verified.
     #[default]
     None,
-    /// A certificate that is shown must be good.
+    /// A certificate is optional, but must be valid if presented.
     Optional,
-    /// There must be one.
+    /// A valid certificate is required.
     Required,
 }
 
-/// Settings of TLS that a line has.
+/// TLS settings of one `bind` line, `server` line or crt-list entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Settings {
     pub(crate) versions: Versions,
-    /// Up to TLS 1.2.
+    /// Cipher list for TLS 1.2 and earlier.
     pub(crate) ciphers: Option<String>,
-    /// In TLS 1.3.
+    /// Cipher suites for TLS 1.3.
     pub(crate) ciphersuites: Option<String>,
     pub(crate) curves: Option<String>,
-    /// `ecdhe`, which counts where there are no `curves`.
+    /// `ecdhe`, used only if `curves` is not set.
     pub(crate) curve: Option<String>,
     pub(crate) sigalgs: Option<String>,
-    /// `client-sigalgs`: for certificates of clients.
+    /// `client-sigalgs`: signature algorithms for client certificates.
     pub(crate) client_sigalgs: Option<String>,
-    /// Protocols for ALPN, each behind its length.
+    /// ALPN protocol list.
     pub(crate) alpn: Option<Protocols>,
     pub(crate) verify: Option<Verify>,
     pub(crate) ca_file: Option<String>,
-    /// Authorities that verify, and whose names clients are not told.
+    /// CA file for verification only; its names are not sent to clients.
     pub(crate) ca_verify_file: Option<String>,
     pub(crate) crl_file: Option<String>,
-    /// Errors of the peer's own certificate that do no harm.
+    /// Verification errors ignored in the peer's own certificate (`crt-ignore-err`).
     pub(crate) crt_ignored: Ignored,
-    /// Errors of the authorities above it.
+    /// Verification errors ignored in the peer's CA certificates (`ca-ignore-err`).
     pub(crate) ca_ignored: Ignored,
     /// `no-tls-tickets`.
     pub(crate) no_tickets: Option<bool>,
-    /// The client's order of ciphers counts.
+    /// `prefer-client-ciphers`: use the client's cipher order.
     pub(crate) prefer_client: bool,
-    /// Clients are not told which authorities are asked for.
+    /// `no-ca-names`: do not send the accepted CA names to clients.
     pub(crate) no_ca_names: bool,
-    /// Unknown names are refused.
+    /// `strict-sni`: reject names that match no certificate.
     pub(crate) strict: Option<bool>,
-    /// `sni-auto`: servers are asked for the host that a request is for.
+    /// `sni-auto`: use the request's host as the SNI.
     pub(crate) asks_host: Option<bool>,
-    /// `allow-0rtt`: data may come, or go, before the handshake is over.
+    /// `allow-0rtt`: accept or send early data.
     pub(crate) early: Option<bool>,
     /// `ssl-security-level`.
     pub(crate) security_level: Option<u32>,
-    /// `tune.ssl.cachesize`: sessions that are kept for clients without tickets.
+    /// `tune.ssl.cachesize`: size of the session cache for clients without tickets.
     pub(crate) cache: Option<i32>,
     /// `tune.ssl.lifetime`: how long a session may be resumed, in seconds.
     pub(crate) lifetime: Option<i64>,
-    /// `tune.ssl.keylog`: secrets of sessions are kept for expressions.
+    /// `tune.ssl.keylog`: capture session secrets for sample fetches.
     pub(crate) keeps_secrets: bool,
 }
 
 impl Settings {
-    /// Leaves of the protocols for ALPN those that lb speaks itself.
+    /// Removes the ALPN protocols that are not in `spoken`.
     pub(crate) fn keep(&mut self, spoken: &[&str]) {
         if let Some(protocols) = &mut self.alpn {
             protocols.keep(spoken);
         }
     }
 
-    /// Takes an option as written.
+    /// Applies one TLS keyword and its value.
     ///
     /// # Errors
-    /// The option's value is wrong: why.
+    /// Fails if the value is invalid.
     pub(crate) fn take(&mut self, name: &str, value: &str) -> Result<(), String> {
         let text = || Some(value.to_owned());
         match name {
@@ -124,7 +124,7 @@ impl Settings {
         Ok(())
     }
 
-    /// Fills in what the line leaves open.
+    /// Fills unset options from `default`.
     pub(crate) fn or(self, default: &Self) -> Self {
         let or = |own: Option<String>, other: &Option<String>| own.or_else(|| other.clone());
         Self {
@@ -156,42 +156,43 @@ impl Settings {
     }
 }
 
-/// Settings of the global section, for lines without their own.
+/// TLS settings from the `global` section.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Defaults {
-    /// For `bind` lines.
+    /// Defaults for `bind` lines.
     pub(crate) bind: Settings,
-    /// For `server` lines.
+    /// Defaults for `server` lines.
     pub(crate) server: Settings,
-    /// Folder of certificates that are named without one.
+    /// `crt-base`: directory for relative certificate paths.
     pub(crate) crt_base: Option<String>,
-    /// Folder of authorities, likewise.
+    /// `ca-base`: directory for relative CA and CRL paths.
     ca_base: Option<String>,
-    /// Folder of keys that `crt-store` sections name, likewise.
+    /// `key-base`: directory for relative key paths in `crt-store` sections.
     pub(crate) key_base: Option<String>,
     /// `ssl-dh-param-file`.
     pub(crate) dh_file: Option<String>,
     /// `tune.ssl.default-dh-param`, in bits.
     pub(crate) dh_bits: Option<u32>,
-    /// `ssl-load-extra-files`: what is read beside a certificate; none: everything.
+    /// `ssl-load-extra-files`: the companion files to load; `None` loads all.
     extra: Option<Vec<String>>,
-    /// `ssl-load-extra-del-ext`: files beside `NAME.crt` are named `NAME.key` and the like.
+    /// `ssl-load-extra-del-ext`: the companion files of `NAME.crt` are `NAME.key` and so on.
     pub(crate) drops_end: bool,
     /// `issuers-chain-path`.
     pub(crate) issuers_folder: Option<String>,
-    /// What that folder has.
+    /// The chains loaded from `issuers-chain-path`.
     pub(crate) issuers: Issuers,
-    /// `ocsp-update.mode`: responses of certificates are asked for anew where no line says otherwise.
+    /// `ocsp-update.mode`: whether OCSP responses are refreshed by default.
     pub(crate) updates_ocsp: bool,
-    /// `ocsp-update.disable`: none is.
+    /// `ocsp-update.disable`: turns off all OCSP updates.
     pub(crate) keeps_ocsp: bool,
     /// `ocsp-update.mindelay` and `maxdelay`, in seconds.
     pub(crate) ocsp_delays: (i64, i64),
-    /// `tune.ssl.capture-buffer-size`: how many bytes of each list in a client's hello are kept.
+    /// `tune.ssl.capture-buffer-size`: bytes captured from each ClientHello list.
     pub(crate) capture: usize,
-    /// `tune.ssl.ssl-ctx-cache-size`: how many made certificates are kept.
+    /// `tune.ssl.ssl-ctx-cache-size`: number of generated certificates to cache.
     pub(crate) made: usize,
-    /// `bind` and `server` settings of lines that stand before an `ssl-default-*` line, which does not affect them.
+    /// Defaults for `bind` and `server` lines that precede an `ssl-default-*` directive and so are
+    /// not affected by it.
     earlier: HashMap<Place, Arc<(Settings, Settings)>>,
 }
 
@@ -199,7 +200,7 @@ pub(crate) struct Defaults {
 const POSITIONAL: &str = "ssl-default-";
 
 impl Defaults {
-    /// Reads the global section; what is wrong there has been told when it was parsed.
+    /// Collects the global TLS settings. The parser has already reported any errors.
     pub(crate) fn of(config: &Config) -> Self {
         let lines = &config.global.tls;
         let total = lines.iter().filter(|(name, _)| name.starts_with(POSITIONAL)).count();
@@ -315,23 +316,23 @@ impl Defaults {
         all
     }
 
-    /// Files of this kind beside a certificate are read.
+    /// Returns whether companion files of this kind are loaded (`ssl-load-extra-files`).
     pub(crate) fn reads_extra(&self, kind: &str) -> bool {
         self.extra.as_ref().is_none_or(|kinds| kinds.iter().any(|known| known == "all" || known == kind))
     }
 
-    /// The path of a certificate (`crt-base`).
+    /// Resolves a certificate path against `crt-base`.
     pub(crate) fn certificate(&self, path: &str) -> String {
         below(self.crt_base.as_deref(), path)
     }
 
-    /// The path of authorities (`ca-base`).
+    /// Resolves a CA or CRL path against `ca-base`.
     pub(crate) fn authorities(&self, path: &str) -> String {
         below(self.ca_base.as_deref(), path)
     }
 }
 
-/// A path in a folder, unless it has its own or is no path at all.
+/// Joins `path` to `base`, unless it is absolute or an `@` reference.
 pub(crate) fn below(base: Option<&str>, path: &str) -> String {
     match base {
         Some(base) if !path.starts_with(['/', '@']) => format!("{base}/{path}"),

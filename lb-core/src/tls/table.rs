@@ -1,4 +1,5 @@
-//! The certificates of a `bind` line by the names that clients ask for, with a context of the library for each choice.
+//! Certificate table of a `bind` line: maps SNI names to certificates, with a TLS context for each
+//! choice.
 
 use super::context::{Side, Trust, begin, mode, show, vouch};
 use super::endpoint::{EARLY, Line, Source, Wrong};
@@ -21,61 +22,61 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::{Arc, OnceLock};
 
-/// A certificate as a line has it.
+/// A certificate as configured on a `bind` line.
 #[derive(Clone)]
 pub(crate) struct Shown {
-    /// The name by which commands know it.
+    /// Name in the certificate store.
     pub(crate) name: Arc<str>,
     pub(crate) pair: Arc<Pair>,
     pub(crate) settings: Arc<Settings>,
-    /// Names to be used in place of those in the certificate.
+    /// SNI filters, which replace the names in the certificate.
     pub(crate) names: Vec<String>,
-    /// The certificate is for clients whose name finds nothing.
+    /// Whether this certificate is served when no name matches.
     pub(crate) is_default: bool,
-    /// The certificate is the default for no other reason than its place: the first of its line.
+    /// Whether this is the line's first certificate, which makes it an implicit default.
     pub(crate) is_first: bool,
-    /// The line of the list that it comes from.
+    /// Line number of the crt-list entry, if it comes from one.
     pub(crate) line: Option<usize>,
 }
 
 impl Shown {
-    /// The names that it is for.
+    /// Returns the SNI filters, or the certificate's own names if there are none.
     pub(crate) fn all_names(&self) -> &[String] {
         if self.names.is_empty() { &self.pair.names } else { &self.names }
     }
 }
 
-/// What a line shows to whom.
+/// The certificates of a `bind` line, indexed by SNI.
 pub(crate) struct Table {
     pub(crate) shown: Vec<Arc<Shown>>,
     names: Arc<Names<u32>>,
     choices: HashMap<Arc<[u32]>, Arc<Choice>>,
     default: Option<Arc<Choice>>,
-    /// `generate-certificates`: for names without one.
+    /// Generator for names without a certificate (`generate-certificates`).
     maker: Option<Maker>,
-    /// Some clients' certificates are looked at.
+    /// Whether any entry verifies client certificates.
     pub(crate) verifies: bool,
-    /// Some clients may send early data.
+    /// Whether any entry accepts early data.
     pub(crate) takes_early: bool,
     /// Digest of the conditions under which a handshake succeeds. Renewing a certificate does not change it.
     pub(crate) admission: u64,
 }
 
-/// Certificates for one set of names, of different kinds of keys, and how their sessions are made.
+/// The certificates for one set of names, one per key type, with their session settings.
 pub(crate) struct Choice {
     pairs: Vec<Arc<Pair>>,
     settings: Arc<Settings>,
     trust: Trust,
     parameters: Arc<Dh<Params>>,
-    /// Made for the first client: of many certificates few are asked for soon.
+    /// Built on first use, because most of a large certificate set is not requested soon.
     context: OnceLock<Option<SslContext>>,
 }
 
 impl Table {
-    /// Compiles a line from what the store has.
+    /// Builds the table for a `bind` line from the store's files.
     ///
     /// # Errors
-    /// The line is wrong: why, in HAProxy's words.
+    /// Returns HAProxy's error message for invalid settings.
     pub(crate) fn build(
         line: &Line,
         files: &Files,
@@ -84,7 +85,7 @@ impl Table {
     ) -> Result<Self, Wrong> {
         let shown = shown(line, files)?;
         let is_strict = line.settings.strict.unwrap_or_default();
-        // What is made has the key of one that is there.
+        // Generated certificates reuse an existing certificate's key, so they also require one.
         if shown.is_empty() && (!is_strict || line.signer.is_some()) {
             return Err(Wrong::Line("no SSL certificate specified for".into(), " (use 'crt')."));
         }
@@ -100,7 +101,7 @@ impl Table {
                     place.insert(trial)
                 }
             };
-            // A key may be too short for the library's level of security.
+            // The key may be too short for the library's security level.
             fit(trial, &one.name, &one.pair)?;
         }
         let choice = |set: &[u32]| {
@@ -130,7 +131,8 @@ impl Table {
                 choices.insert(set.into(), choice);
             }
         }
-        // Certificates that a name has found are left out of others' choices, and so is the default where names are strict.
+        // The default certificates serve unmatched names unless `strict-sni` is set, and are the
+        // template for generated ones.
         let first = choice(&unnamed);
         let maker = line.signer.as_ref().zip(first.clone());
         let maker = maker.map(|(signer, first)| Maker::new(signer, cache, first));
@@ -142,11 +144,11 @@ impl Table {
         Ok(Self { shown, names: Arc::new(names), choices, default, maker, verifies, takes_early, admission })
     }
 
-    /// The same table with another certificate in the place of one; none where that changes more than its own choices:
-    /// it has other names, or another kind of key. Of many certificates mostly one is renewed at a time.
+    /// Returns a copy of the table with one certificate replaced, a fast path for renewals. Returns
+    /// `None` if its names or key type differ, which requires a full rebuild.
     ///
     /// # Errors
-    /// The certificate does not fit the line: why.
+    /// Fails if the certificate is incompatible with the `bind` line.
     pub(crate) fn renewed(
         &self,
         pair: &Arc<Pair>,
@@ -181,7 +183,7 @@ impl Table {
         }))
     }
 
-    /// The certificates for a client that asks for a name, or for none.
+    /// Selects the certificates for a client's SNI, if it sent one.
     pub(crate) fn choose(&self, name: Option<&str>) -> Option<Arc<Choice>> {
         let set = name.map(|name| self.names.find(name)).unwrap_or_default();
         let made = || self.maker.as_ref()?.choose(name?);
@@ -202,14 +204,14 @@ fn admission(shown: &[Arc<Shown>], trusts: &HashMap<*const Settings, Trust>, is_
     let distinct: BTreeSet<u64> = shown.iter().map(|one| policy(one)).collect();
     let mut hasher = DefaultHasher::new();
     (is_strict, &distinct).hash(&mut hasher);
-    // Server names matter only where they select a policy or refuse the client.
+    // Server names matter only if they select a policy or can cause a rejection.
     if is_strict || distinct.len() > 1 {
         shown.iter().for_each(|one| (policy(one), one.all_names(), one.is_default).hash(&mut hasher));
     }
     hasher.finish()
 }
 
-/// Tries a certificate out.
+/// Checks that the library accepts a certificate, by loading it into a trial context.
 fn fit(trial: &mut SslContextBuilder, name: &str, pair: &Pair) -> Result<(), Wrong> {
     trial.set_certificate(&pair.certificate).map_err(|error| {
         let why = told(&error);
@@ -217,14 +219,14 @@ fn fit(trial: &mut SslContextBuilder, name: &str, pair: &Pair) -> Result<(), Wro
     })
 }
 
-/// Tries settings out, and finds what they need.
+/// Validates `settings` by building a trial context, and collects their CAs and CRLs.
 fn examine(
     settings: &Settings,
     defaults: &Defaults,
     files: &Files,
 ) -> Result<(Trust, SslContextBuilder), Wrong> {
     let wants = settings.verify.unwrap_or_default() != Verify::None;
-    // Without authorities nobody could be verified; that must not become "nobody is".
+    // Without a CA no client could be verified; fail instead of silently skipping verification.
     if wants && settings.ca_file.is_none() && settings.ca_verify_file.is_none() {
         return Err(Wrong::Line("verify is enabled but no CA file specified for".into(), "."));
     }
@@ -235,7 +237,7 @@ fn examine(
 }
 
 impl Choice {
-    /// The library can show all that goes with the certificates.
+    /// Checks that the TLS library can serve these certificates' signed timestamps.
     fn fit(&self) -> Result<(), Wrong> {
         let stamped = self.pairs.iter().find(|pair| pair.parts.sctl.is_some());
         match stamped.filter(|_| library::SHARES_TIMESTAMPS && self.pairs.len() > 1) {
@@ -248,7 +250,7 @@ impl Choice {
         }
     }
 
-    /// The table with another certificate in the place of the one of its name.
+    /// Returns a copy of this choice with `pair` replacing the certificate of the same name.
     fn with(&self, pair: &Arc<Pair>) -> Self {
         let other = |one: &Arc<Pair>| Arc::clone(if one.name == pair.name { pair } else { one });
         self.showing(self.pairs.iter().map(other).collect())
@@ -258,7 +260,7 @@ impl Choice {
         &self.pairs
     }
 
-    /// The table with other certificates.
+    /// Returns a copy of this choice with different certificates.
     pub(crate) fn showing(&self, pairs: Vec<Arc<Pair>>) -> Self {
         Self {
             pairs,
@@ -269,14 +271,14 @@ impl Choice {
         }
     }
 
-    /// Has a session go on with these certificates, and as their settings say.
+    /// Switches a session to these certificates and their settings.
     pub(crate) fn enter(&self, session: &mut SslRef) -> Result<(), ErrorStack> {
         let context = self.context.get_or_init(|| self.make().ok()).as_ref().ok_or_else(ErrorStack::get)?;
         session.set_ssl_context(context)?;
         session.set_verify(mode(&self.settings, Side::Answering));
         let takes_early = self.settings.early == Some(true);
         library::set_early_data(session, if takes_early { EARLY } else { 0 })?;
-        // Versions are a session's own from its beginning on.
+        // A session copies its version range at creation, so switching contexts does not update it.
         if let Some(range) = self.settings.versions.range() {
             session.set_min_proto_version(Some(range.min))?;
             session.set_max_proto_version(Some(range.max))?;
@@ -290,7 +292,8 @@ impl Choice {
         show(&mut context, &self.pairs, &self.parameters)?;
         vouch(&mut context, &self.pairs)?;
         kept::name(&mut context, &self.pairs)?;
-        // A resumed session is not verified again, so it is valid only where verification would be the same.
+        // A resumed session is not verified again, so bind it to the verification settings and
+        // certificates.
         let mut identity = Sha256::new_with_prefix(self.trust.digest(&self.settings));
         for pair in &self.pairs {
             identity.update(pair.certificate.to_der()?);
@@ -300,7 +303,7 @@ impl Choice {
     }
 }
 
-/// The certificates of a line in their order.
+/// Lists the certificates of a `bind` line in configuration order.
 fn shown(line: &Line, files: &Files) -> Result<Vec<Arc<Shown>>, Wrong> {
     let mut all: Vec<Arc<Shown>> = Vec::new();
     let mut add = |(name, line): (&str, _),
@@ -321,7 +324,7 @@ fn shown(line: &Line, files: &Files) -> Result<Vec<Arc<Shown>>, Wrong> {
         }));
     };
     let mut is_first = true;
-    // Most lines of a list say the same: what follows is done once for all of them.
+    // Most crt-list entries have identical settings; share them so that they are processed once.
     let mut known: HashSet<Arc<Settings>> = HashSet::new();
     for source in &line.sources {
         match source {
@@ -349,10 +352,10 @@ fn shown(line: &Line, files: &Files) -> Result<Vec<Arc<Shown>>, Wrong> {
 }
 
 impl Line {
-    /// The line's settings with options of its own for a certificate.
+    /// Returns the `bind` line's settings overridden by a certificate's own options.
     ///
     /// # Errors
-    /// An option's value is wrong: why.
+    /// Fails if an option is unsupported or its value is invalid.
     pub(crate) fn with<'a>(
         &self,
         options: impl Iterator<Item = &'a (&'static str, String)>,
@@ -371,7 +374,7 @@ impl Line {
     }
 }
 
-/// Of certificates for one name the first of each kind of key: the client may be able to verify only some.
+/// Keeps the first certificate of each key type, because a client may support only some types.
 fn one_of_each_kind<'a>(all: impl Iterator<Item = &'a Arc<Shown>>) -> Vec<&'a Arc<Shown>> {
     let mut chosen: Vec<&Arc<Shown>> = Vec::new();
     for one in all {

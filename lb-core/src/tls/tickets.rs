@@ -1,4 +1,4 @@
-//! Keys of session tickets (manual 5.1 "tls-ticket-keys"): those of files, and those that lines without a file have.
+//! TLS session ticket keys, loaded from files or derived from seeds (manual 5.1 "tls-ticket-keys").
 
 use super::pair::unix_time;
 use super::store::decode;
@@ -20,19 +20,19 @@ use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// How many keys of a file count: the last ones.
+/// Number of active ticket keys, taken from the end of the file.
 const COUNT: usize = 3;
 
-/// What the keys of lines without a file are made of: secrets, the oldest first.
+/// Secrets from which the ticket keys of `bind` lines without a key file are derived, oldest first.
 pub type Seeds = [[u8; 32]; COUNT];
 
-/// A secret that nobody knows; none: the library has no chance at hand.
+/// Generates a random secret, or returns `None` if the random number generator fails.
 pub fn secret() -> Option<[u8; 32]> {
     let mut bytes = [0; 32];
     rand_bytes(&mut bytes).ok().map(|()| bytes)
 }
 
-/// A key, as HAProxy arranges its bytes.
+/// A ticket key, split into its parts in HAProxy's layout.
 #[derive(Clone, PartialEq, Eq)]
 struct Key {
     name: [u8; 16],
@@ -40,19 +40,20 @@ struct Key {
     mac: Vec<u8>,
 }
 
-/// The keys of a file. The last but one seals: the last is there for others that have read the file before.
+/// A set of ticket keys. The penultimate key encrypts; the last one decrypts tickets from processes
+/// that have already rotated.
 pub(crate) struct Keys {
-    /// As its lines name it; where there is none, what stands for the line.
+    /// Path of the key file as configured, or the `bind` line's identifier for derived keys.
     pub(crate) file: String,
-    /// The oldest first; commands replace it.
+    /// The keys, oldest first. The runtime API can replace them.
     keys: ArcSwap<[Key; COUNT]>,
 }
 
 impl Keys {
-    /// Reads a file with a key in base64 on each line.
+    /// Reads a file with one base64 key per line.
     ///
     /// # Errors
-    /// What is wrong with it, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn read(path: &str, world: &dyn World) -> Result<Self, String> {
         let text = world
             .read(Path::new(path))
@@ -73,7 +74,8 @@ impl Keys {
             .map_err(|_| format!("'{path}' : please supply at least {COUNT} keys in the tls-tickets-file"))
     }
 
-    /// Takes a further key in the place of the oldest, or (`really` false) only says whether it fits the others.
+    /// Appends a key and drops the oldest; with `really` unset, only validates. Returns `false` if
+    /// the key has the wrong size.
     pub(crate) fn turn(&self, bytes: &[u8], really: bool) -> bool {
         let keys = self.keys.load();
         let [_, second, last] = &**keys;
@@ -86,7 +88,7 @@ impl Keys {
         true
     }
 
-    /// Takes other keys, as files have them; false: they have another size.
+    /// Replaces all keys with base64-encoded ones. Returns `false` if their number or size differs.
     pub(crate) fn replace<'a>(&self, texts: impl Iterator<Item = &'a str>) -> bool {
         let size = self.keys.load()[0].cipher.len();
         let read = texts.map(|text| key(&decode(text)?).filter(|key| key.cipher.len() == size));
@@ -96,7 +98,7 @@ impl Keys {
         fits
     }
 
-    /// The keys as files have them.
+    /// Returns the keys in base64, as in a key file.
     pub(crate) fn texts(&self) -> [String; COUNT] {
         let keys = self.keys.load();
         [0, 1, 2].map(|index| {
@@ -106,16 +108,17 @@ impl Keys {
     }
 }
 
-/// Keys of lines without a file.
+/// Ticket keys of the `bind` lines that have no key file.
 #[derive(Default)]
 pub(crate) struct Lines {
-    /// Seeds of keys, alike on other nodes once they have been told.
+    /// Key derivation seeds, shared by all cluster nodes once replicated.
     seeds: Mutex<Option<Seeds>>,
     all: Mutex<Vec<Arc<Keys>>>,
 }
 
 impl Lines {
-    /// The keys of a line that other processes know by the same name.
+    /// Derives the keys for the `bind` line identified by `name`, which is the same in all
+    /// processes.
     pub(crate) fn keys(&self, name: String) -> Option<Arc<Keys>> {
         let own = || Some([secret()?, secret()?, secret()?]);
         let seeds = self.seeds().or_else(own)?;
@@ -125,12 +128,12 @@ impl Lines {
         Some(keys)
     }
 
-    /// Secrets that other nodes have as well.
+    /// Returns the seeds shared with other nodes, if any.
     pub(crate) fn seeds(&self) -> Option<Seeds> {
         *self.seeds.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Has all keys made of these secrets.
+    /// Sets the seeds and derives all keys from them again.
     pub(crate) fn seed(&self, seeds: &Seeds) {
         *self.seeds.lock().unwrap_or_else(PoisonError::into_inner) = Some(*seeds);
         for line in self.all.lock().unwrap_or_else(PoisonError::into_inner).iter() {
@@ -139,10 +142,10 @@ impl Lines {
     }
 }
 
-/// Keys of a line: nobody who has them knows those of another.
+/// Derives a `bind` line's keys with HMAC, so that they reveal nothing about another line's keys.
 fn derived(line: &str, seeds: &Seeds) -> [Key; COUNT] {
     seeds.map(|seed| {
-        // HMAC fills a shorter key up with zeros itself.
+        // Zero-padding to the block size is equivalent to HMAC's own key padding.
         let mut block = [0; 64];
         block[..seed.len()].copy_from_slice(&seed);
         let part = |number: u8| -> [u8; 32] {
@@ -155,19 +158,19 @@ fn derived(line: &str, seeds: &Seeds) -> [Key; COUNT] {
     })
 }
 
-/// The key that seals.
+/// Returns the key that encrypts new tickets.
 fn sealing(keys: &[Key; COUNT]) -> &Key {
     &keys[COUNT - 2]
 }
 
-/// The parts of a key of 48 or 80 bytes.
+/// Splits a 48-byte or 80-byte key into name, cipher key and MAC key.
 fn key(bytes: &[u8]) -> Option<Key> {
     let (name, rest) = bytes.split_first_chunk::<16>()?;
     let (cipher, mac) = rest.split_at_checked(rest.len() / 2)?;
     matches!(rest.len(), 32 | 64).then(|| Key { name: *name, cipher: cipher.to_vec(), mac: mac.to_vec() })
 }
 
-/// Where a session has the keys of its line.
+/// Returns the ex-data index under which a session stores its ticket keys.
 fn place() -> Result<Index<Ssl, Arc<Keys>>, ErrorStack> {
     static PLACE: OnceLock<Index<Ssl, Arc<Keys>>> = OnceLock::new();
     match PLACE.get() {
@@ -176,13 +179,13 @@ fn place() -> Result<Index<Ssl, Arc<Keys>>, ErrorStack> {
     }
 }
 
-/// Gives a session the keys of its line.
+/// Attaches a `bind` line's ticket keys to a session.
 pub(crate) fn lend(session: &mut SslRef, keys: &Arc<Keys>) -> Result<(), ErrorStack> {
     session.set_ex_data(place()?, Arc::clone(keys));
     Ok(())
 }
 
-/// Lifetime of a session without `tune.ssl.lifetime`, in seconds: OpenSSL's default.
+/// Session lifetime in seconds when `tune.ssl.lifetime` is unset: OpenSSL's default.
 const DEFAULT_LIFETIME: i64 = 7200;
 
 /// Limits how long the verification of a client's certificate stays valid.
@@ -205,7 +208,8 @@ impl Expiry {
         }
     }
 
-    /// Hides the deadline, by which an observer could otherwise link a client's tickets.
+    /// Returns the mask that hides the deadline, which an observer could otherwise use to link a
+    /// client's tickets.
     fn mask(key: &Key, iv: &[u8; 16]) -> u32 {
         let digest = Sha256::new_with_prefix(&key.mac).chain_update(&iv[..12]).finalize();
         u32::from_be_bytes([digest[0], digest[1], digest[2], digest[3]])
@@ -243,7 +247,7 @@ pub(crate) fn limit_lifetime(session: &mut SslRef, lifetime: Option<i64>) -> Res
     Ok(())
 }
 
-/// Seals tickets with the keys that their sessions have.
+/// Ticket key provider that uses the keys attached to each session.
 pub(crate) struct Shared;
 
 impl Seal for Shared {
@@ -270,7 +274,7 @@ impl Seal for Shared {
             let ready = is_random
                 && cipher.encrypt_init(Some(method(sealing)), Some(&sealing.cipher), Some(start)).is_ok()
                 && mac(&sealing.mac);
-            // Without a ticket the session cannot be resumed, and that is all.
+            // On failure no ticket is issued, which only prevents resumption.
             return i32::from(ready);
         }
         let Some(key) = keys.iter().find(|key| key.name == *name) else { return 0 };
@@ -279,7 +283,7 @@ impl Seal for Shared {
             && cipher.decrypt_init(Some(method(key)), Some(&key.cipher), Some(start)).is_ok();
         match ready {
             false => 0,
-            // In TLS 1.3 a ticket is for one use (RFC 8446 C.4).
+            // TLS 1.3 tickets are single-use (RFC 8446 C.4), so always issue a new one.
             true if key == sealing && session.version2() != Some(SslVersion::TLS1_3) => 1,
             true => 2,
         }

@@ -1,4 +1,4 @@
-//! Which OCSP responses are to be asked for anew, and what has become of it (manual 3.12.1 "ocsp-update").
+//! Schedules OCSP response updates and records their results (manual 3.12.1 "ocsp-update").
 
 use super::ocsp::{self, hex};
 use super::pair::Pair;
@@ -10,7 +10,7 @@ use std::fmt::Write;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::sync::Notify;
 
-/// Outcomes of an update by their numbers.
+/// Descriptions of update results, indexed by status code.
 pub(crate) const OUTCOMES: [&str; 6] = [
     "Unknown",
     "Update successful",
@@ -20,20 +20,20 @@ pub(crate) const OUTCOMES: [&str; 6] = [
     "Error during insertion",
 ];
 
-/// What lines want of a certificate's responses.
+/// A certificate's configured `ocsp-update` setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Wish {
     on: bool,
-    /// A `crt-store` section has said so: lines that say nothing follow it.
+    /// Whether a `crt-store` section set it, in which case lines without the option inherit it.
     rules: bool,
-    /// How many certificates were named before it.
+    /// The certificate's position in configuration order.
     place: usize,
 }
 
-/// The state of one certificate's updates.
+/// Update state of one certificate.
 #[derive(Clone, Debug)]
 struct Entry {
-    /// A command has asked for it, once.
+    /// Set for a one-off update requested through the runtime API.
     once: bool,
     place: usize,
     request: Vec<u8>,
@@ -49,7 +49,8 @@ struct Entry {
 }
 
 impl Entry {
-    /// Asks for the response of a certificate; none: it names nobody who could be asked.
+    /// Prepares the OCSP request for a certificate. Returns `None` if it has no responder URL or
+    /// known issuer.
     fn of(pair: &Pair) -> Option<Self> {
         let url = pair.certificate.ocsp_responders().ok()?.iter().next()?.to_string();
         let mut request = OcspRequest::new().ok()?;
@@ -73,14 +74,14 @@ impl Entry {
     }
 }
 
-/// An update that is due.
+/// An OCSP request that is due to be sent.
 pub(crate) struct Update {
     pub(crate) name: String,
     pub(crate) url: String,
     pub(crate) request: Vec<u8>,
 }
 
-/// All updates of a store.
+/// The OCSP update schedule of a certificate store.
 #[derive(Debug, Default)]
 pub(crate) struct Updates {
     wishes: Mutex<BTreeMap<String, Wish>>,
@@ -97,10 +98,11 @@ impl Updates {
     pub(crate) fn uses_https(&self) -> bool {
         lock(&self.entries).values().any(|entry| entry.url.starts_with("https:"))
     }
-    /// Notes what a line wants; none: it says nothing. `rules`: a `crt-store` section speaks.
+    /// Registers a certificate's `ocsp-update` setting; `said` is `None` if the option is absent.
+    /// `rules` is set for a `crt-store` section.
     ///
     /// # Errors
-    /// Another line wants otherwise.
+    /// Fails if another line has a conflicting setting.
     pub(crate) fn want(
         &self,
         name: &str,
@@ -124,23 +126,23 @@ impl Updates {
         ))
     }
 
-    /// True for a certificate whose responses are asked for anew.
+    /// Returns whether `ocsp-update` is on for a certificate.
     pub(crate) fn wants(&self, name: &str) -> bool {
         lock(&self.wishes).get(name).is_some_and(|wish| wish.on)
     }
 
-    /// Nobody uses a certificate any more.
+    /// Stops updates for a certificate that is no longer used.
     pub(crate) fn forget(&self, name: &str) {
         lock(&self.wishes).remove(name);
         lock(&self.entries).remove(name);
     }
 
-    /// Nothing is ever to be asked for.
+    /// Returns whether no updates are scheduled.
     pub(crate) fn is_empty(&self) -> bool {
         lock(&self.entries).is_empty()
     }
 
-    /// Updates that are due: the longest due first, equally due ones in the order of the files.
+    /// Returns the due updates, most overdue first, with ties in configuration order.
     pub(crate) fn due(&self) -> Vec<Update> {
         let now = unix_seconds();
         let entries = lock(&self.entries);
@@ -154,12 +156,12 @@ impl Updates {
         due.into_iter().map(update).collect()
     }
 
-    /// Seconds until something is due.
+    /// Returns the seconds until the next update is due.
     pub(crate) fn pause(&self) -> i64 {
         lock(&self.entries).values().map(|entry| entry.next - unix_seconds()).min().unwrap_or(i64::MAX)
     }
 
-    /// A line for each certificate, as `show ssl ocsp-updates` has them.
+    /// Returns the output of `show ssl ocsp-updates`.
     pub(crate) fn show(&self) -> String {
         let mut out = "OCSP Certid | Path | Next Update | Last Update | Successes | Failures | Last Update Status | Last \
                        Update Status (str)\n"
@@ -186,8 +188,8 @@ impl Updates {
 }
 
 impl Store {
-    /// Finds what is to be asked for: once all lines are compiled, and where commands have changed certificates or lists. A certificate
-    /// without a response is asked for at once.
+    /// Schedules OCSP updates, after compilation or after a runtime change to certificates or
+    /// lists. A certificate without a response is due immediately.
     pub(crate) fn plan_updates(&self) {
         if self.defaults.keeps_ocsp {
             return;
@@ -210,8 +212,8 @@ impl Store {
         self.updates.bell.notify_one();
     }
 
-    /// Has a certificate's response asked for now, also where `ocsp-update` is off; false: the certificate has had none, or names nobody
-    /// who could be asked.
+    /// Schedules an immediate update, even if `ocsp-update` is off. Returns `false` if the
+    /// certificate is not scheduled and has no response or no responder.
     pub(crate) fn update_now(&self, name: &str) -> bool {
         let files = self.files();
         let pair =
@@ -229,10 +231,10 @@ impl Store {
         true
     }
 
-    /// Checks that a fetched response is about the certificate `name` and carries a valid signature.
+    /// Checks that a fetched response covers the certificate `name` and has a valid signature.
     ///
     /// # Errors
-    /// The reason, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn verify_ocsp(&self, name: &str, response: &[u8]) -> Result<(), &'static str> {
         let pair = self.files().certificates.get(name).and_then(Known::pair).cloned();
         let found = pair.as_ref().and_then(|pair| pair.identity().zip(pair.parts.signer()));
@@ -241,7 +243,7 @@ impl Store {
         ocsp::verify(response, issuer).map_err(|_| "OCSP_basic_verify() failed")
     }
 
-    /// Notes what has become of an update, and when the next is due. Returns how many have succeeded, and failed.
+    /// Records an update's result and schedules the next. Returns the total successes and failures.
     pub(crate) fn noted(&self, name: &str, outcome: u8) -> (u32, u32) {
         let end = match self.files().certificates.get(name).and_then(Known::pair) {
             Some(pair) => {
@@ -263,7 +265,7 @@ impl Store {
         } else {
             entry.bad += 1;
             entry.consecutive_failures += 1;
-            // Each failure in a row doubles the pause.
+            // Back off exponentially with consecutive failures.
             let pause = shortest.saturating_mul(1 << entry.consecutive_failures.min(6)) / 2;
             entry.next = unix_seconds() + pause.clamp(1, longest.max(1));
         }
@@ -284,7 +286,8 @@ mod tests {
     fn lines_agree_on_updates() {
         let updates = Updates::default();
         updates.want("a", Some(true), false, true).unwrap();
-        // What a store says rules lines that say nothing, and no others.
+        // A `crt-store` setting applies to lines without the option, but conflicts with an explicit
+        // one.
         updates.want("a", None, false, false).unwrap();
         let why = updates.want("a", Some(false), false, false).unwrap_err();
         assert!(why.contains("different parameter 'ocsp-update' : previously 'on' vs 'off'"), "{why}");

@@ -1,8 +1,9 @@
-//! Versions of the protocol that a line allows (manual 5.1 "ssl-min-ver", "force-tlsv12", "no-tlsv13").
+//! Allowed TLS protocol versions (manual 5.1 "ssl-min-ver", "force-tlsv12", "no-tlsv13").
 
 use openssl::ssl::SslVersion;
 
-/// A version: its name after `ssl-min-ver`, its name in `no-...` and `force-...`, the library's.
+/// A TLS version: its `ssl-min-ver` name, its suffix in `no-...` and `force-...`, and the library's
+/// constant.
 type Row = (&'static str, &'static str, SslVersion);
 
 const ROWS: [Row; 5] = [
@@ -13,31 +14,31 @@ const ROWS: [Row; 5] = [
     ("TLSv1.3", "tlsv13", SslVersion::TLS1_3),
 ];
 
-/// The lowest where a line names none.
+/// Index of the default minimum version, TLS 1.2.
 const LOWEST: usize = 3;
 
-/// Versions that a line allows and forbids, by their rows.
+/// Configured version limits and exclusions, as indices into `ROWS`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Versions {
     min: Option<usize>,
     max: Option<usize>,
-    /// Versions that `no-...` forbids.
+    /// Versions disabled by `no-...` keywords.
     without: [bool; ROWS.len()],
 }
 
-/// The ends of the range that a line allows.
+/// The effective range of TLS versions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Range {
     pub(crate) min: SslVersion,
     pub(crate) max: SslVersion,
-    /// A version between them was forbidden, and is allowed all the same.
+    /// Whether a disabled version lies inside the range, where it stays enabled.
     pub(crate) hole: bool,
-    /// `no-...` has no effect, for a line names an end as well.
+    /// Whether `no-...` keywords are ignored because a minimum or maximum is also set.
     pub(crate) ignored: bool,
 }
 
 impl Versions {
-    /// Takes a word of a line, with its value; false: it is about something else.
+    /// Applies a keyword and its value. Returns `false` if it is not a version keyword.
     pub(crate) fn take(&mut self, name: &str, value: &str) -> bool {
         let row = |of: fn(&Row) -> &str, word: &str| ROWS.iter().position(|row| of(row) == word);
         match name {
@@ -56,7 +57,7 @@ impl Versions {
         true
     }
 
-    /// Fills in from the global section what the line leaves open.
+    /// Fills unset limits from the global defaults.
     pub(crate) fn or(self, default: Self) -> Self {
         if self.min.is_none() && self.max.is_none() && self.without == [false; ROWS.len()] {
             return default;
@@ -65,7 +66,7 @@ impl Versions {
         Self { min: self.min.or(default.min), max: self.max.or(default.max), without }
     }
 
-    /// The range; none: every version is forbidden.
+    /// Computes the effective range, or `None` if every version is disabled.
     pub(crate) fn range(self) -> Option<Range> {
         let forbids = self.without.contains(&true);
         let ignored = forbids && (self.min.is_some() || self.max.is_some());

@@ -1,5 +1,5 @@
-//! What commands have changed, as the other nodes of a cluster are told of it. Private keys are among it, so that no log and no disk
-//! ever has it.
+//! Replicates runtime changes of TLS files to other cluster nodes. The copies include private keys,
+//! so they are never logged or written to disk.
 
 use super::super::list::{Item, List};
 use super::super::pair::{self, Draft, Part};
@@ -11,35 +11,36 @@ use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
-/// A file as one node has it, for others that have one of that name.
+/// One node's current content of a TLS file, for replication to other nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FileCopy {
-    /// The name by which lines and commands know it.
+    /// The file's name in the configuration and the runtime API.
     pub name: String,
-    /// What stands for the file itself on that node; 0: it has none. One that says something else by now is newer.
+    /// Hash of the on-disk file on the sending node, or 0 if there is none. A node whose file
+    /// differs treats its own as newer.
     pub base: u64,
-    /// What it has.
+    /// The file's current content.
     pub content: Content,
 }
 
-/// What a file has.
+/// Content of a replicated TLS file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
-    /// A certificate with its chain and its key, and what goes with it by the end of its file's name.
+    /// A certificate with its chain and key, and its companion files by extension.
     Certificate(Secret, Vec<(String, Vec<u8>)>),
-    /// Authorities.
+    /// CA certificates in PEM.
     Authorities(String),
-    /// Lists of revoked certificates.
+    /// Certificate revocation lists in PEM.
     Revoked(String),
-    /// Lines of a list of certificates with their numbers, and how many it has had.
+    /// The numbered lines of a crt-list, and the highest line number assigned so far.
     List(Vec<(usize, String)>, usize),
-    /// Keys of session tickets.
+    /// Session ticket keys in base64.
     Tickets(Vec<Secret>),
-    /// Nothing: it was deleted.
+    /// The file was deleted.
     Gone(Kind),
 }
 
-/// Kinds of files, as the keys of copies name them.
+/// File kind prefixes used in replication keys.
 const CERTIFICATE: &str = "certificate";
 const LIST: &str = "list";
 const TICKETS: &str = "tickets";
@@ -53,7 +54,7 @@ fn kind_name(kind: Kind) -> &'static str {
 }
 
 impl FileCopy {
-    /// What it is a copy of: a later one takes its place.
+    /// Returns the replication key. A later copy with the same key replaces this one.
     pub fn key(&self) -> String {
         let kind = match &self.content {
             Content::Certificate(..) => CERTIFICATE,
@@ -72,24 +73,25 @@ fn key(kind: &str, name: &str) -> String {
 }
 
 impl Store {
-    /// Remembers what a file itself says, in DER.
+    /// Records the hash of a file's on-disk content, given as DER parts.
     pub(super) fn read_from_file(&self, kind: Kind, name: &str, parts: impl Iterator<Item = Vec<u8>>) {
         let mut hash = Xxh3::new();
         parts.for_each(|part| hash.update(&part));
         lock(&self.origins).insert(key(kind_name(kind), name), hash.digest());
     }
 
-    /// Reads keys of session tickets from another node.
+    /// Records the hash of a session ticket key file.
     pub(super) fn read_tickets(&self, name: &str, text: &str) {
         lock(&self.origins).insert(key(TICKETS, name), xxh3_64(text.as_bytes()));
     }
 
-    /// A certificate comes from an authority that lb asks: which one counts is said by how long it is good, and by no file.
+    /// Drops the file hash of an ACME certificate, whose copies are ordered by validity period
+    /// instead.
     pub(super) fn is_in_no_file(&self, name: &str) {
         lock(&self.origins).remove(&key(CERTIFICATE, name));
     }
 
-    /// Remembers what the file of a list says.
+    /// Records the hash of a crt-list file.
     pub(super) fn read_list(&self, name: &str, text: &str) {
         lock(&self.origins).insert(key(LIST, name), xxh3_64(text.as_bytes()));
     }
@@ -98,7 +100,8 @@ impl Store {
         lock(&self.origins).get(key).copied().unwrap_or(0)
     }
 
-    /// What an edit that was made has changed, for other nodes. Edits that only prepare others change nothing yet.
+    /// Returns the copies that replicate an applied edit. Edits to an uncommitted transaction yield
+    /// none.
     pub fn copies(&self, edit: &Edit) -> Vec<FileCopy> {
         let all = match edit {
             Edit::New(..) | Edit::Set(..) | Edit::Abort(..) => Vec::new(),
@@ -160,11 +163,11 @@ impl Store {
         Some(FileCopy { name: keys.file.clone(), base, content: Content::Tickets(texts) })
     }
 
-    /// Has a file as another node has it; `is_new`: the change was made just now, and is not told again. False: this node's own
-    /// file says otherwise by now.
+    /// Applies a copy from another node. `is_new` marks a change that was just made, as opposed to
+    /// a replay. Returns `false` if a replayed copy is ignored because the local file is newer.
     ///
     /// # Errors
-    /// The copy does not fit what this node has: why.
+    /// Fails if the copy is incompatible with this node's configuration.
     pub fn take(&self, copy: &FileCopy, is_new: bool) -> Result<bool, String> {
         let own = self.origin(&copy.key());
         if !is_new && own != 0 && own != copy.base {
@@ -225,7 +228,7 @@ impl Store {
 
     fn take_list(&self, path: &str, lines: &[(usize, String)], count: usize) -> Result<(), String> {
         let mut files = self.files().clone();
-        // Lists are not made by commands: who has none of that name has no line that shows it.
+        // Commands cannot create crt-lists, so an unknown list is not used on this node.
         let Some(known) = files.lists.get(path).cloned() else { return Ok(()) };
         let mut items = Vec::with_capacity(lines.len());
         for (number, text) in lines {
@@ -240,7 +243,7 @@ impl Store {
         self.relist(files, path, true)
     }
 
-    /// Has the keys of all lines without `tls-ticket-keys` made of these, as on other nodes that have them.
+    /// Sets the cluster-wide seeds for the ticket keys of `bind` lines without `tls-ticket-keys`.
     pub fn seed(&self, seeds: &Seeds) {
         self.lines.seed(seeds);
     }

@@ -1,6 +1,8 @@
-//! Changes that commands make to what TLS has read (management guide 9.3 "set ssl cert" and its kin).
+//! Runtime API changes to the TLS store (management guide 9.3, "set ssl cert" and related
+//! commands).
 //!
-//! An edit is tried first and made then, by the same steps: what it would say is known before anything has changed.
+//! An edit is first validated and then applied by the same code, so its response is known before
+//! anything changes.
 
 use super::super::ocsp;
 use super::super::pair::{self, Draft, Pair, Part};
@@ -12,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use std::fmt;
 use std::sync::Arc;
 
-/// A text that no log shows: it may have a private key.
+/// Text that may contain a private key. Its `Debug` output shows only the length.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret(pub String);
 
@@ -22,44 +24,45 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// Kinds of files that commands change by transactions.
+/// Kinds of TLS files that the runtime API updates through transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
     /// Certificates with their keys.
     Certificate,
-    /// Authorities.
+    /// CA certificates.
     Authorities,
-    /// Lists of revoked certificates.
+    /// Certificate revocation lists.
     Revoked,
 }
 
-/// A change of what TLS has read.
+/// A runtime change to the TLS store.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Edit {
-    /// A place for a file that is yet to come.
+    /// Creates an empty entry (`new ssl ...`).
     New(Kind, String),
-    /// A file's new content, which counts once it is committed; true: it is added to the one before.
+    /// Stages new content until it is committed. If the flag is set, appends to the existing
+    /// content.
     Set(Kind, String, Secret, bool),
-    /// New content begins to count.
+    /// Commits the staged content.
     Commit(Kind, String),
-    /// New content is dropped.
+    /// Discards the staged content.
     Abort(Kind, String),
-    /// A file that no line uses is forgotten.
+    /// Deletes an unused file from the store.
     Delete(Kind, String),
-    /// A list gets a line.
+    /// Adds a line to a crt-list (`add ssl crt-list`).
     Enlist(String, String),
-    /// A list loses the line of a certificate, which may end in `:` and the line's number.
+    /// Removes a certificate, given as `NAME` or `NAME:LINE`, from a crt-list (`del ssl crt-list`).
     Strike(String, String),
-    /// A certificate's new content, which counts at once: its chain and its key.
+    /// Replaces a certificate, its chain and its key immediately, without a transaction.
     Replace(String, Secret),
-    /// An OCSP response in DER, for the certificate that it is about.
+    /// Installs a DER-encoded OCSP response for the certificate it covers.
     Vouch(Vec<u8>),
-    /// A further key for session tickets of a file, or of `#` and its number.
+    /// Rotates in a new session ticket key for a key file, given by name or as `#ID`.
     Ticket(String, Secret),
 }
 
 impl Kind {
-    /// The kind's name in most messages.
+    /// Returns the kind's name as used in most messages.
     fn title(self) -> &'static str {
         match self {
             Self::Certificate => "certificate",
@@ -79,10 +82,10 @@ impl Kind {
 pub(super) type Said = Result<String, String>;
 
 impl Store {
-    /// Makes an edit, or (`really` false) only says what it would say.
+    /// Applies an edit and returns the response text. With `really` unset, performs a dry run.
     ///
     /// # Errors
-    /// The change cannot be made: why, in HAProxy's words.
+    /// Returns HAProxy's error message if the edit cannot be applied.
     pub fn edit(&self, edit: &Edit, really: bool) -> Said {
         match edit {
             Edit::New(kind, name) => self.create(*kind, name, really),
@@ -126,7 +129,7 @@ impl Store {
         Ok(said)
     }
 
-    /// The name of a certificate, alone or with the end of a part that goes with it.
+    /// Splits `name` into a known certificate and an optional companion file extension.
     fn part_of(&self, name: &str) -> Option<(String, Option<Part>)> {
         let files = self.files();
         if files.certificates.contains_key(name) {
@@ -352,7 +355,7 @@ impl Files {
 }
 
 impl Drafts {
-    /// What the transaction is about.
+    /// Returns the file name of the ongoing transaction of this kind.
     pub(super) fn name(&self, kind: Kind) -> Option<&str> {
         match kind {
             Kind::Certificate => self.certificate.as_ref().map(|(name, _)| name.as_str()),
@@ -374,7 +377,7 @@ fn other(ongoing: &str, name: &str) -> String {
     format!("The ongoing transaction is about '{ongoing}' but you are trying to set '{name}'")
 }
 
-/// The bytes of a text in base64, which may have line ends.
+/// Decodes base64, ignoring whitespace. Returns `None` if the result is empty.
 pub(crate) fn decode(text: &str) -> Option<Vec<u8>> {
     let text: String = text.split_whitespace().collect();
     STANDARD.decode(text).ok().filter(|bytes| !bytes.is_empty())

@@ -1,4 +1,4 @@
-//! Lists of certificates that commands change (management guide 9.3 "add ssl crt-list", "del ssl crt-list").
+//! Runtime changes to crt-lists (management guide 9.3 "add ssl crt-list", "del ssl crt-list").
 
 use super::super::endpoint::{Endpoint, Line};
 use super::super::list::Item;
@@ -8,7 +8,7 @@ use super::{Known, Store};
 use std::sync::Arc;
 
 impl Store {
-    /// Adds a line to a list. An error comes in two parts: what was begun, and why it has failed.
+    /// Adds a line to a crt-list. An error consists of a message prefix and the reason.
     pub(super) fn enlist(&self, path: &str, text: &str, really: bool) -> Result<String, (String, String)> {
         let refuse = |why: String| ("Can't edit the crt-list: ".to_owned(), why);
         let mut files = self.files().clone();
@@ -26,7 +26,7 @@ impl Store {
             refuse("'add ssl crtlist' should contain the certificate name in the payload".into())
         })?;
         if !files.certificates.contains_key(item.certificate.as_str()) {
-            // Names may begin at `crt-base`, as in files.
+            // As in configuration files, the name may be relative to `crt-base`.
             item.certificate = self.defaults.certificate(&item.certificate);
         }
         let name = item.certificate.clone();

@@ -1,4 +1,4 @@
-//! Reading files into the store.
+//! Loads files into the TLS store.
 
 use super::super::account::dummy;
 use super::super::list::{self, Item, List};
@@ -11,19 +11,20 @@ use haproxy_cfg_parser::{Severity, World};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What a word after `crt` stands for.
+/// Result of resolving a `crt` argument.
 pub(crate) enum Found {
-    /// Certificates by their names here.
+    /// Certificates, by their names in the store.
     Certificates(Vec<String>),
-    /// A folder, which is a list.
+    /// A directory, which is stored as a crt-list.
     List(String),
 }
 
 impl Store {
-    /// Reads what a line `load` of a `crt-store` section names; `is_used`: a line before it uses the certificate of a name.
+    /// Loads the files of a `load` line in a `crt-store` section. `is_used` returns whether an
+    /// earlier line already uses a certificate name.
     ///
     /// # Errors
-    /// What is wrong, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(super) fn load(
         &self,
         section: &CrtStore,
@@ -70,7 +71,7 @@ impl Store {
             return Ok(());
         }
         let mut draft = pair::read_named(&file, &named, &self.defaults, world)?;
-        // Commands show files as the line names them.
+        // The runtime API shows the paths as written on the line.
         draft.files = pair::Files {
             certificate: Some(line.crt.clone()),
             key: said("key"),
@@ -93,7 +94,7 @@ impl Store {
         (below(crt_base, &line.crt), key.map(|(_, path)| below(key_base, path)))
     }
 
-    /// The name by which a line `load` is known.
+    /// Returns the store name of a `load` line's certificate.
     pub(crate) fn name_of(&self, section: &CrtStore, line: &CrtLoad) -> String {
         let base = section.crt_base.as_ref().or(self.defaults.crt_base.as_ref());
         match &line.alias {
@@ -103,7 +104,7 @@ impl Store {
         }
     }
 
-    /// Keeps a certificate, good or not.
+    /// Stores a certificate, or the error that makes it unusable.
     fn keep(&self, name: &str, draft: Draft) {
         let said = draft.certificate.iter().filter_map(|certificate| certificate.to_der().ok());
         self.read_from_file(Kind::Certificate, name, said);
@@ -117,10 +118,10 @@ impl Store {
         self.files().certificates.insert(name.into(), known);
     }
 
-    /// Finds what a word after `crt` names, and reads what is not known yet.
+    /// Resolves a `crt` argument, loading any files that are not in the store yet.
     ///
     /// # Errors
-    /// What is wrong, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn find(&self, word: &str, world: &dyn World) -> Result<Found, String> {
         let path = self.defaults.certificate(word);
         if self.knows(&path)? {
@@ -145,10 +146,10 @@ impl Store {
         Ok(Found::Certificates(files))
     }
 
-    /// True for a certificate that can be used.
+    /// Returns whether the store has a certificate called `name`.
     ///
     /// # Errors
-    /// The file is known, and cannot be used: why.
+    /// Returns the stored error if that certificate is unusable.
     fn knows(&self, name: &str) -> Result<bool, String> {
         match self.files().certificates.get(name) {
             Some(Known::Wrong(why)) => Err(why.clone()),
@@ -163,10 +164,10 @@ impl Store {
         self.knows(file).map(drop)
     }
 
-    /// Finds the certificates that a line of a list names, and reads what is not known yet.
+    /// Resolves the certificates of a crt-list entry, loading any that are not in the store yet.
     ///
     /// # Errors
-    /// What is wrong, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn named(&self, item: &Item, world: &dyn World) -> Result<Vec<String>, String> {
         let files = item.files();
         if files.is_empty() {
@@ -186,10 +187,10 @@ impl Store {
         Ok(vec![name])
     }
 
-    /// Reads a list of certificates, and what it names.
+    /// Loads a crt-list and its certificates.
     ///
     /// # Errors
-    /// What is wrong, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn list(&self, path: &str, world: &dyn World) -> Result<(), String> {
         if self.files().lists.contains_key(path) {
             return Ok(());
@@ -217,10 +218,10 @@ impl Store {
         Ok(())
     }
 
-    /// Reads the authorities that settings name.
+    /// Loads the CA and CRL files that `settings` refers to.
     ///
     /// # Errors
-    /// The option, and what is wrong with its file.
+    /// Names the option and describes the problem with its file.
     pub(crate) fn trust(&self, settings: &Settings, world: &dyn World) -> Result<(), String> {
         for (option, file) in [("ca-file", &settings.ca_file), ("ca-verify-file", &settings.ca_verify_file)] {
             let Some(path) = file.as_ref().map(|file| self.defaults.authorities(file)) else { continue };
@@ -243,12 +244,12 @@ impl Store {
     }
 }
 
-/// As HAProxy has it: what could not be done, and why on a line of its own.
+/// Formats a load error as HAProxy does, with the reason on a separate line.
 fn unloaded(option: &str, path: &str, why: &str) -> String {
     format!("'{option}' : unable to load {path}\n{why}.")
 }
 
-/// The names of `domains`.
+/// Splits the comma-separated value of `domains`.
 pub(crate) fn hosts(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|name| !name.is_empty()).map(str::to_owned).collect()
 }

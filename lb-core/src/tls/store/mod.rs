@@ -1,6 +1,8 @@
-//! What TLS reads of files, by the names that lines and commands know it by (manual 3.12, management guide 9.3 "show ssl cert").
+//! In-memory store of certificates, CA files, CRLs and crt-lists, by name (manual 3.12, management
+//! guide 9.3 "show ssl cert").
 //!
-//! Lines are compiled from what is here, so that a command that changes it compiles them anew without any file.
+//! `bind` and `server` lines are compiled from the store, so a runtime change can rebuild them
+//! without reading any file.
 
 mod copies;
 mod edit;
@@ -33,7 +35,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-/// Everything that TLS has read, and the lines that use it.
+/// All loaded TLS files, and the `bind` and `server` lines that use them.
 #[derive(Default)]
 pub struct Store {
     pub(crate) defaults: Defaults,
@@ -42,20 +44,20 @@ pub struct Store {
     endpoints: Mutex<Vec<Weak<Endpoint>>>,
     connectors: Mutex<Vec<Weak<Connector>>>,
     parameters: OnceLock<Arc<Dh<Params>>>,
-    /// Keys of session tickets, those of the first file first.
+    /// Session ticket key files, in the order in which they were loaded.
     tickets: Mutex<Vec<Arc<Keys>>>,
-    /// Keys of session tickets of lines without a file.
+    /// Session ticket keys of `bind` lines without a key file.
     pub(crate) lines: Lines,
-    /// What stands for the content of files themselves, by the keys of their copies.
+    /// Hashes of the files' on-disk content, by replication key.
     origins: Mutex<HashMap<String, u64>>,
-    /// Certificates that were made for clients.
+    /// Cache of certificates generated for clients.
     pub(crate) made: Arc<Cache>,
     pub(crate) updates: Updates,
     /// Signals that a certificate, CA file or CRL has been replaced at run time.
     pub(crate) changed: tokio::sync::watch::Sender<()>,
-    /// Names of certificates whose keys converters may use for tokens (`jwt on`).
+    /// Names of the certificates whose keys JWT converters may use (`jwt on`).
     for_tokens: Mutex<BTreeSet<String>>,
-    /// What was left out when files were read, to be told.
+    /// Pending warnings and notices from loading files.
     remarks: Mutex<Vec<(Severity, String)>>,
 }
 
@@ -66,19 +68,19 @@ impl fmt::Debug for Store {
 }
 
 impl Store {
-    /// Lets converters use the key of a certificate.
+    /// Allows JWT converters to use a certificate's key.
     fn lend_to_tokens(&self, name: &str) {
         lock(&self.for_tokens).insert(name.to_owned());
     }
 
-    /// The certificate of a name, if converters may use it.
+    /// Returns the certificate `name` if JWT converters may use it.
     pub(crate) fn for_tokens(&self, name: &str) -> Option<Arc<Pair>> {
         let may = lock(&self.for_tokens).contains(name);
         may.then(|| self.files().certificates.get(name)?.pair().cloned()).flatten()
     }
 }
 
-/// What files had, by their names.
+/// The contents of the loaded files, by name.
 #[derive(Clone, Default)]
 pub(crate) struct Files {
     pub(crate) certificates: BTreeMap<Arc<str>, Known>,
@@ -87,13 +89,13 @@ pub(crate) struct Files {
     pub(crate) lists: BTreeMap<Arc<str>, Arc<List>>,
 }
 
-/// A certificate that has a name.
+/// State of a named certificate in the store.
 #[derive(Clone)]
 pub(crate) enum Known {
-    /// A command has made a place for it.
+    /// Created through the runtime API and not yet filled.
     Empty,
     Good(Arc<Pair>),
-    /// The file cannot be used: why. A line that needs it is refused.
+    /// Unusable, for the given reason. Any line that refers to it is rejected.
     Wrong(String),
 }
 
@@ -106,7 +108,7 @@ impl Known {
     }
 }
 
-/// Changes that are not committed yet: one of each kind.
+/// Uncommitted runtime API transactions, at most one per kind of file.
 #[derive(Default)]
 struct Drafts {
     certificate: Option<(String, Draft)>,
@@ -114,7 +116,7 @@ struct Drafts {
     revoked: Option<(String, Arc<Vec<X509Crl>>)>,
 }
 
-/// Certificates that `bind` lines name, each with its first place.
+/// Returns the certificates named on `bind` lines, each with the location of its first use.
 fn used(config: &Config, defaults: &Defaults) -> HashMap<String, Place> {
     let mut used = HashMap::new();
     for line in config.proxies.iter().flat_map(|proxy| &proxy.binds).filter(|_| !config.crt_stores.is_empty())
@@ -136,7 +138,8 @@ fn lock<T>(of: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Store {
-    /// Reads what the global and `crt-store` sections name. What is wrong comes with its place.
+    /// Loads the files named in the `global` and `crt-store` sections. Also returns any errors with
+    /// their locations.
     pub(crate) fn new(config: &Config, world: &dyn World) -> (Self, Vec<(Option<Place>, String)>) {
         let defaults = Defaults::of(config);
         let made = Arc::new(Cache::new(defaults.made));
@@ -164,10 +167,10 @@ impl Store {
         lock(&self.files)
     }
 
-    /// Parameters for Diffie-Hellman where a certificate's file has none.
+    /// Returns the default Diffie-Hellman parameters, loading them on first use.
     ///
     /// # Errors
-    /// The file that the global section names cannot be read.
+    /// Fails if `ssl-dh-param-file` cannot be read.
     pub(crate) fn parameters(&self, world: &dyn World) -> Result<Arc<Dh<Params>>, String> {
         if let Some(known) = self.parameters.get() {
             return Ok(Arc::clone(known));
@@ -176,12 +179,12 @@ impl Store {
         Ok(Arc::clone(self.parameters.get_or_init(|| made)))
     }
 
-    /// Remembers a line that has to follow changes.
+    /// Registers a `bind` line to be rebuilt when its files change.
     pub(crate) fn follow(&self, endpoint: &Arc<Endpoint>) {
         lock(&self.endpoints).push(Arc::downgrade(endpoint));
     }
 
-    /// Has a line for servers follow changes. Lines that are gone are forgotten.
+    /// Registers a server to be rebuilt when its files change, and prunes dropped ones.
     pub(crate) fn follow_server(&self, connector: &Arc<Connector>) {
         let mut known = lock(&self.connectors);
         if known.len() == known.capacity() {
@@ -190,7 +193,7 @@ impl Store {
         known.push(Arc::downgrade(connector));
     }
 
-    /// Forgets the line of a server that is no more, though connections to it may be.
+    /// Unregisters a deleted server, which open connections may still keep alive.
     pub(crate) fn forget_server(&self, connector: &Arc<Connector>) {
         lock(&self.connectors).retain(|known| !std::ptr::eq(known.as_ptr(), Arc::as_ptr(connector)));
     }
@@ -207,19 +210,19 @@ impl Store {
         self.files().pair(name).cloned()
     }
 
-    /// Takes over an ACME certificate from the previous configuration in place of the file's.
+    /// Keeps the previous configuration's ACME certificate instead of the one loaded from its file.
     pub(crate) fn inherit(&self, previous: &Self, name: &str) {
         if let Some(known) = previous.certificate(name) {
             self.files().certificates.insert(name.into(), Known::Good(known));
         }
     }
 
-    /// Has something told that is no error.
+    /// Queues a non-fatal diagnostic.
     pub(crate) fn remark(&self, severity: Severity, text: String) {
         lock(&self.remarks).push((severity, text));
     }
 
-    /// What was left out since the last call.
+    /// Takes the diagnostics queued since the last call.
     pub(crate) fn remarks(&self) -> Vec<(Severity, String)> {
         std::mem::take(&mut lock(&self.remarks))
     }

@@ -1,15 +1,15 @@
-//! Lines that follow the files that they use.
+//! Rebuilds the `bind` and `server` lines that use a changed file.
 
 use super::super::connector::Connector;
 use super::super::settings::Defaults;
 use super::super::table::{Shown, Table};
 use super::{Files, Kind, Store};
 
-/// What lines show once files have changed.
+/// Deferred actions that install the rebuilt tables and contexts.
 type Tables = Vec<Box<dyn FnOnce()>>;
 
 impl Store {
-    /// How often lines use a file.
+    /// Returns how many times `bind` and `server` lines use a file.
     pub(super) fn uses(&self, kind: Kind, name: &str) -> usize {
         let endpoints = self.endpoints();
         let shown = endpoints.iter().map(|endpoint| {
@@ -23,8 +23,8 @@ impl Store {
         shown.sum::<usize>() + servers.sum::<usize>()
     }
 
-    /// Puts other files in place, and compiles anew the lines that use the one that has changed. Where it does not fit a
-    /// line, all stays as it was.
+    /// Installs `files` and rebuilds the lines that use the changed file. If any rebuild fails,
+    /// nothing changes.
     pub(super) fn renew(&self, files: Files, kind: Kind, name: &str) -> Result<(), String> {
         let mut changes: Tables = Vec::new();
         let uses = |table: &Table| table.shown.iter().any(|shown| shown.uses(kind, name, &self.defaults));
@@ -48,7 +48,8 @@ impl Store {
         Ok(())
     }
 
-    /// Puts other files in place, and compiles anew the lines that show a list. Where one does not fit, all stays as it was.
+    /// Installs `files` and rebuilds the `bind` lines that use the crt-list `path`. If any rebuild
+    /// fails, nothing changes.
     pub(super) fn relist(&self, files: Files, path: &str, really: bool) -> Result<(), String> {
         let mut changes: Tables = Vec::new();
         for endpoint in self.endpoints().into_iter().filter(|endpoint| endpoint.line.has_list(path)) {
@@ -64,7 +65,7 @@ impl Store {
 }
 
 impl Shown {
-    /// The line, or a setting of it, names that file.
+    /// Returns whether this entry uses the file `name` as its certificate, CA file or CRL.
     fn uses(&self, kind: Kind, name: &str, defaults: &Defaults) -> bool {
         let settings = &self.settings;
         let is = |file: &Option<String>| file.as_ref().is_some_and(|file| defaults.authorities(file) == name);

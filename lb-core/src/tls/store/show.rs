@@ -1,4 +1,5 @@
-//! What TLS has read, as commands print it (management guide 9.3 "show ssl cert" and its kin).
+//! Formats the TLS store for the runtime API (management guide 9.3, "show ssl cert" and related
+//! commands).
 
 use super::super::certificate::{Side, Wanted, sha1};
 use super::super::ocsp::{self, hex};
@@ -13,11 +14,12 @@ use openssl::pkey::Id;
 use openssl::x509::{X509, X509Crl, X509NameRef};
 use std::fmt::Write;
 
-/// Between parts of what is shown, where an empty line would end an answer.
+/// Separator between output sections. It contains a space because an empty line would end the
+/// response.
 const BETWEEN: &str = " \n";
 
 impl Store {
-    /// The names of all files of a kind, with that of the transaction first.
+    /// Lists all files of a kind, starting with that of the ongoing transaction.
     pub(crate) fn show_names(&self, kind: Kind) -> String {
         let (drafts, files) = (lock(&self.drafts), self.files());
         let mut out = String::new();
@@ -41,7 +43,7 @@ impl Store {
         out + &names.iter().map(|name| format!("{name}\n")).collect::<String>()
     }
 
-    /// A certificate; `*NAME` is that of the transaction.
+    /// Describes a certificate. `*NAME` selects the uncommitted version.
     pub(crate) fn show_certificate(&self, name: &str) -> Option<String> {
         let mut out = format!("Filename: {name}\n");
         if let Some(drafted) = name.strip_prefix('*') {
@@ -66,7 +68,7 @@ impl Store {
         Some(out)
     }
 
-    /// Authorities, or one of them; `*NAME` are those of the transaction.
+    /// Describes a CA file, or one of its certificates. `*NAME` selects the uncommitted version.
     pub(crate) fn show_authorities(&self, name: &str) -> Option<String> {
         let (path, only) = nth(name);
         let (all, status) = match path.strip_prefix('*') {
@@ -83,12 +85,12 @@ impl Store {
             details(one, &mut text);
             shown.push(text);
         }
-        // As in HAProxy there is nothing to say of none.
+        // As in HAProxy, the output is empty if there are no certificates.
         let head = format!("Filename: {path}\nStatus: {status}\n{BETWEEN}");
         Some(if shown.is_empty() { String::new() } else { head + &shown.join(BETWEEN) })
     }
 
-    /// Lists of revoked certificates, or one of them; `*NAME` are those of the transaction.
+    /// Describes a CRL file, or one of its CRLs. `*NAME` selects the uncommitted version.
     pub(crate) fn show_revoked(&self, name: &str) -> Option<String> {
         let (path, only) = nth(name);
         let (all, status) = match path.strip_prefix('*') {
@@ -115,7 +117,7 @@ impl Store {
         if self.uses(kind, name) > 0 { "Used" } else { "Unused" }
     }
 
-    /// The names of all lists, or what one has.
+    /// Lists the names of all crt-lists, or the entries of one.
     pub(crate) fn show_lists(&self, name: Option<&str>, numbered: bool) -> Option<String> {
         let files = self.files();
         let Some(name) = name else {
@@ -127,8 +129,8 @@ impl Store {
         Some(format!("# {path}\n{}", items.collect::<String>()))
     }
 
-    /// Names that clients may ask for, with the certificates that they get: those of a frontend, and those that are
-    /// over `within` so many seconds.
+    /// Lists SNI names and their certificates, optionally only for one `frontend` or for
+    /// certificates that expire `within` the given seconds.
     pub(crate) fn show_names_of_hosts(&self, frontend: Option<&str>, within: Option<i64>) -> String {
         let mut out =
             "# Frontend/Bind\tSNI\tNegative Filter\tType\tFilename\tNotAfter\tNotBefore\n".to_owned();
@@ -175,7 +177,7 @@ impl Store {
         out
     }
 
-    /// Certificates that OCSP responses go with.
+    /// Lists the certificates that have OCSP stapling enabled.
     pub(crate) fn show_vouched(&self) -> String {
         let mut out = "# Certificate IDs\n".to_owned();
         let files = self.files();
@@ -196,7 +198,8 @@ impl Store {
         out
     }
 
-    /// The OCSP response of a certificate, by its name or id; none: it is not known.
+    /// Returns the OCSP response of a certificate given by name or OCSP id, or `None` if it is
+    /// unknown.
     pub(crate) fn response(&self, name: &str) -> Option<Vec<u8>> {
         if let Some(drafted) = name.strip_prefix('*') {
             let drafts = lock(&self.drafts);
@@ -213,7 +216,7 @@ impl Store {
         Some(pair.ocsp.load_full().map(|response| (*response).clone()).unwrap_or_default())
     }
 
-    /// A certificate as a file would have it: its key, itself, and its chain.
+    /// Exports a certificate's key, leaf and chain as PEM.
     pub(crate) fn dump(&self, name: &str) -> Option<String> {
         let files = self.files();
         let pair = files.certificates.get(name)?.pair()?;
@@ -225,7 +228,7 @@ impl Store {
     }
 }
 
-/// `NAME:3`: the third one of a file.
+/// Splits `NAME:N` into the file name and the optional one-based index.
 fn nth(name: &str) -> (&str, Option<usize>) {
     match name.rsplit_once(':').and_then(|(path, index)| Some((path, index.parse().ok()?))) {
         Some((path, index)) => (path, Some(index)),
@@ -294,7 +297,7 @@ fn list(list: &X509Crl) -> String {
     out
 }
 
-/// A name on one line: `/C=FR/CN=a`.
+/// Formats a distinguished name on one line, as in `/C=FR/CN=a`.
 fn line(name: &X509NameRef) -> String {
     name.entries()
         .filter_map(super::super::certificate::entry)

@@ -1,4 +1,4 @@
-//! Keys of session tickets by their files (management guide 9.3 "set ssl tls-key", "show tls-keys").
+//! Session ticket key files in the store (management guide 9.3 "set ssl tls-key", "show tls-keys").
 
 use super::super::tickets::Keys;
 use super::edit::{Said, decode};
@@ -7,10 +7,10 @@ use haproxy_cfg_parser::World;
 use std::sync::Arc;
 
 impl Store {
-    /// The keys of a file, which all lines that name it have in common.
+    /// Loads a ticket key file, or returns the keys already shared by other lines that name it.
     ///
     /// # Errors
-    /// What is wrong with it, in HAProxy's words.
+    /// Returns HAProxy's error message.
     pub(crate) fn ticket_keys(&self, file: &str, world: &dyn World) -> Result<Arc<Keys>, String> {
         let mut known = lock(&self.tickets);
         if let Some(keys) = known.iter().find(|keys| keys.file == file) {
@@ -22,12 +22,13 @@ impl Store {
         Ok(keys)
     }
 
-    /// All keys with their numbers: HAProxy counts from the last file.
+    /// Returns all key files with their ids. As in HAProxy, numbering starts at the last file
+    /// loaded.
     fn numbered(&self) -> Vec<(usize, Arc<Keys>)> {
         lock(&self.tickets).iter().rev().cloned().enumerate().collect()
     }
 
-    /// The keys of a file, or of `#` and its number.
+    /// Finds a key file by name or as `#ID`.
     pub(super) fn find_ticket_keys(&self, name: &str) -> Option<(usize, Arc<Keys>)> {
         let number = name.strip_prefix('#').map(str::parse::<usize>);
         self.numbered().into_iter().find(|(id, keys)| match &number {
@@ -41,7 +42,7 @@ impl Store {
         format!("# id (file)\n{}", lines.collect::<String>())
     }
 
-    /// The keys of one file, or with `*` of all; none: there is no such file.
+    /// Lists the keys of one file, or of all files for `*`. Returns `None` for an unknown file.
     pub(crate) fn show_ticket_keys(&self, name: &str) -> Option<String> {
         let all = if name.starts_with('*') { self.numbered() } else { vec![self.find_ticket_keys(name)?] };
         let mut text = "# id secret\n".to_owned();
