@@ -1,4 +1,4 @@
-//! The authority that decides on changes: this node alone, or a cluster.
+//! Commits runtime changes, either on this node alone or through a cluster.
 
 use super::change::Change;
 use crate::compile::Plan;
@@ -9,57 +9,59 @@ use serde::{Deserialize, Serialize};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Within which a command is agreed on, or answered that it is not.
+/// Time allowed for a command to be committed before it fails with an error.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(1900);
 
-/// A change was made; else why it could not be.
+/// The result of applying a change, with an error message on failure.
 pub type Applied = Result<(), String>;
 
-/// The session that asked for a change.
+/// Identifies the session that requested a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct By {
-    /// The socket that the command came by, as it is configured.
+    /// The socket on which the command arrived, as written in the configuration.
     pub socket: String,
-    /// The client at its other end.
+    /// The client connected to that socket.
     pub peer: String,
 }
 
-/// Decides on changes.
+/// Commits and applies runtime changes.
 #[async_trait]
 pub trait Authority: Send + Sync {
-    /// Makes a change, once it is agreed, and returns when this node has made it. What is not agreed by the deadline is given up.
+    /// Commits a change and returns once this node has applied it. Gives up if the change is not
+    /// committed by `deadline`.
     async fn propose(&self, stage: &Stage, change: Change, by: &By, deadline: Instant) -> Applied;
 
-    /// Waits until this node has made all changes that were acknowledged anywhere before the call: what it tells then is
-    /// not old.
+    /// Waits until this node has applied every change that any node acknowledged before the call,
+    /// so that subsequent reads are not stale.
     ///
     /// # Errors
-    /// Why it may be.
+    /// Returns the reason why the local state may be stale.
     async fn catch_up(&self, _deadline: Instant) -> Applied {
         Ok(())
     }
 
-    /// What it decides holds on other nodes, too.
+    /// Returns true if changes are replicated to other nodes.
     fn is_shared(&self) -> bool {
         false
     }
 
-    /// Commands have changed these files of TLS on this node: other nodes may want to have them alike.
+    /// Offers TLS files that commands changed on this node for replication to the other nodes.
     fn spread(&self, _copies: Vec<FileCopy>) {}
 
-    /// This node does what one of all has to do: asking for certificates.
+    /// Returns true if this node performs the tasks that only one node may run, namely ordering
+    /// certificates.
     fn speaks(&self) -> bool {
         true
     }
 
-    /// The engine is about to run; from now on the plan may be changed. Called once.
+    /// Called once just before the engine starts. The plan may be modified from then on.
     fn begin(&self, _stage: &Arc<Stage>) {}
 
-    /// A reload has put another plan in place.
+    /// Called after a reload has activated a new plan.
     fn reloaded(&self) {}
 }
 
-/// The authority of a node that is alone: it makes every change at once.
+/// The authority of a standalone node, which applies every change immediately.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Local;
 
@@ -70,33 +72,36 @@ impl Authority for Local {
     }
 }
 
-/// The plan that runs, for those who change it: what a reload's plan is to take over is complete when that plan takes its place, and
-/// what changes later changes that one.
+/// Holds the active plan and serialises runtime changes with reloads.
+///
+/// A change either completes before a reload copies the runtime state, or is applied to the new
+/// plan.
 #[derive(Debug)]
 pub struct Stage {
     plan: Arc<ArcSwap<Plan>>,
-    /// Held while it is changed, or another takes its place.
+    /// Held while the plan is being modified or replaced.
     turn: Mutex<()>,
 }
 
 impl Stage {
-    /// Of that plan.
+    /// Wraps the shared pointer to the active plan.
     pub fn new(plan: Arc<ArcSwap<Plan>>) -> Self {
         Self { plan, turn: Mutex::new(()) }
     }
 
-    /// The plan that runs now, to look at.
+    /// Returns the active plan for reading.
     pub fn plan(&self) -> Arc<Plan> {
         self.plan.load_full()
     }
 
-    /// Changes the plan that runs. No reload comes in between.
+    /// Runs `change` on the active plan, blocking reloads until it returns.
     pub fn with<T>(&self, change: impl FnOnce(&Plan) -> T) -> T {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         change(&self.plan.load())
     }
 
-    /// Puts another plan in its place, once `succeed` has given it what the one before has. Returns that one.
+    /// Activates `plan` after `succeed` has transferred the runtime state to it. Returns the
+    /// previous plan.
     pub(crate) fn replace(&self, plan: &Arc<Plan>, succeed: impl FnOnce(&Plan, &Plan)) -> Arc<Plan> {
         let _turn = self.turn.lock().unwrap_or_else(PoisonError::into_inner);
         succeed(&self.plan.load(), plan);

@@ -1,6 +1,6 @@
-//! From bytes to words: lines, commands separated by `;`, words, payloads (management guide 9.3).
+//! Splits runtime API input into commands, arguments and payloads (management guide 9.3).
 
-/// The commands of a line, separated by semicolons that no backslash escapes.
+/// Splits a line into commands at unescaped semicolons.
 pub fn commands(line: &str) -> Vec<&str> {
     let (mut commands, mut start, mut escaped) = (Vec::new(), 0, false);
     for (at, c) in line.char_indices() {
@@ -15,19 +15,19 @@ pub fn commands(line: &str) -> Vec<&str> {
         }
     }
     commands.push(&line[start..]);
-    // A semicolon at the end separates nothing.
+    // A trailing semicolon does not start another command.
     if commands.len() > 1 && commands.last().is_some_and(|last| last.trim().is_empty()) {
         commands.pop();
     }
     commands
 }
 
-/// True when what was said begins with a command's words.
+/// Returns true if the input `said` starts with the command name `words`.
 pub(crate) fn is_named(words: &[&str], said: &[String]) -> bool {
     said.len() >= words.len() && words.iter().zip(said).all(|(name, word)| name == word)
 }
 
-/// The words of a command. A backslash makes the next character an ordinary one.
+/// Splits a command into words. A backslash escapes the next character.
 pub(super) fn words(command: &str) -> Vec<String> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
@@ -43,7 +43,8 @@ pub(super) fn words(command: &str) -> Vec<String> {
     words
 }
 
-/// The line without its payload mark `<<` or `<<PATTERN`, and the pattern that ends the payload (empty: an empty line).
+/// Splits off a trailing payload marker (`<<` or `<<PATTERN`). Returns the rest of the line and the
+/// pattern that terminates the payload; an empty pattern means an empty line.
 pub fn payload(line: &str) -> Option<(&str, &str)> {
     let at = line.rfind("<<")?;
     let (command, pattern) = (&line[..at], &line[at + 2..]);

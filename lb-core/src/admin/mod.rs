@@ -1,7 +1,8 @@
-//! The runtime API (management guide 9.3): sessions on `stats socket`s, one file for each family of commands.
+//! The runtime API served on `stats socket` (management guide 9.3), with one file per command
+//! family.
 //!
-//! A command is a pure function of its words: it gives a text, or a [`Change`] that the [`Authority`] is asked to make,
-//! or an instruction to its own session. [`serve`] alone does I/O.
+//! A command is a pure function of its arguments. It returns text, a [`Change`] to propose to the
+//! [`Authority`], or an action on its own session. Only [`serve`] performs I/O.
 
 mod authority;
 mod change;
@@ -31,28 +32,29 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// What sessions look at and act on.
+/// The state that runtime API sessions read and modify.
 pub struct Context {
-    /// The plan that runs now.
+    /// Access to the active plan.
     pub stage: Arc<Stage>,
-    /// Gives all plans on which something runs, the one that runs now first.
+    /// Returns every plan that is still in use, starting with the active one.
     pub plans: Box<dyn Fn() -> Vec<Arc<Plan>> + Send + Sync>,
-    /// The way to the traffic threads.
+    /// Mailboxes for running closures on the traffic threads.
     pub errands: Errands,
-    /// The process.
+    /// Process-wide information and statistics.
     pub process: Arc<Process>,
-    /// The authority that makes changes.
+    /// Commits and applies changes, either locally or through the cluster.
     pub authority: Arc<dyn Authority>,
-    /// `stats timeout`: how long a session may be idle (HAProxy: 10 seconds).
+    /// Idle timeout of a session (`stats timeout`; HAProxy's default is 10 seconds).
     pub timeout: Duration,
-    /// `tune.bufsize`: the longest line with its payload.
+    /// Maximum length of a command line including its payload (`tune.bufsize`).
     pub bufsize: usize,
-    /// What the program adds.
+    /// Commands and statistics added by the embedding program.
     pub extension: Arc<Extension>,
 }
 
 impl Context {
-    /// Ends what runs on these servers. The threads are asked at once; the result tells when they have done it.
+    /// Terminates all sessions on `servers`. The request is sent to the threads immediately; the
+    /// returned future completes once they have handled it.
     pub fn end_sessions(&self, servers: &[Arc<Server>]) -> impl Future<Output = ()> + Send + 'static {
         let servers: Vec<_> = servers.iter().map(Identity::of).collect();
         let asked = self.errands.ask(move || roll::cut(|row| servers.contains(&row.server)));

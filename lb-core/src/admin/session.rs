@@ -11,10 +11,11 @@ use std::io;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// What a process says that takes over. It stands alone on its line, and in no list of commands.
+/// Command that a new process sends to take over the listening sockets. It must be alone on its
+/// line and is not listed by `help`.
 const SOCKETS: &str = "_getsocks";
 
-/// How a session goes on after a line.
+/// The behaviour of a session after it has processed a line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     /// The session ends.
@@ -25,52 +26,52 @@ enum Mode {
     Prompt,
 }
 
-/// How a session ended.
+/// The reason why a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum End {
-    /// All is said.
+    /// The session finished normally.
     Over,
-    /// The client wants the listening sockets, and hears nothing else any more (`_getsocks`).
+    /// The client requested the listening sockets (`_getsocks`). No further output may be sent.
     Sockets,
 }
 
-/// The client of a session, and what it may do.
+/// The identity and privileges of a runtime API client.
 #[derive(Clone, Debug, Default)]
 pub struct Guest {
-    /// Which commands it may give.
+    /// The privilege level, which determines the permitted commands.
     pub level: Level,
-    /// The client may change what other nodes have, too (`cluster-write`).
+    /// Whether the client may change replicated cluster state (`cluster-write`).
     pub shares: bool,
-    /// The socket, and who it is.
+    /// The socket and peer that identify the client.
     pub by: By,
 }
 
-/// How one command is run.
+/// Execution parameters of one command.
 #[derive(Clone, Copy)]
 struct Terms<'a> {
-    /// For all nodes.
+    /// Whether the command applies to all cluster nodes.
     shared: bool,
-    /// Why this node may not know what others were told.
+    /// The reason why this node's state may lag behind the cluster, if any.
     stale: Option<&'a str>,
-    /// When it is given up.
+    /// Deadline for committing the change.
     deadline: Instant,
 }
 
-/// A command with this before it concerns this node only.
+/// Prefix that restricts a command to this node.
 const HERE: &str = "@local";
-/// The socket may not change what other nodes have.
+/// Error for a socket that is not allowed to change cluster state.
 const UNSHARED: &str = "Other nodes would change, too, which this socket may not ask for: its 'stats socket' line needs \
                         'cluster-write'.";
-/// A line with its payload does not fit into the buffer.
+/// Error for a line and payload that do not fit in the buffer.
 const TOO_BIG: &str = "The command line is too big for the buffer size. Please change tune.bufsize in the \
                        configuration to use a bigger command.\n";
-/// The client's level is too low.
+/// Error for a client whose privilege level is too low.
 const DENIED: &str = "Permission denied";
-/// Most words of a command.
+/// Maximum number of words in a command.
 const MOST_WORDS: usize = 64;
-/// How long one is listened to who has had the last answer.
+/// How long to keep discarding client input after the last response.
 const LINGER: Duration = Duration::from_secs(1);
-/// How often a version is numbered anew that others prepare at the same time.
+/// Maximum attempts to allocate a map or ACL version while other sessions prepare one concurrently.
 const ATTEMPTS: usize = 8;
 
 struct Session<'a> {
@@ -79,21 +80,21 @@ struct Session<'a> {
     shares: bool,
     by: By,
     mode: Mode,
-    /// The prompt shows the uptime.
+    /// Whether the prompt shows the uptime.
     timed: bool,
     severity: Severity,
     timeout: Duration,
     experimental: bool,
     expert: bool,
-    /// Messages that it waits for, which nothing else follows.
+    /// Ring subscription of `show events -w`. Once set, no further commands are processed.
     watch: Option<Watch>,
 }
 
-/// Serves one connection until its end: for a line, or for as many as one who asked for a prompt says. `level` is the
-/// socket's.
+/// Serves one connection: a single line, or any number of lines in interactive mode. `level` is the
+/// privilege level of the socket.
 ///
 /// # Errors
-/// The connection broke. Its end, a line longer than the buffer, and idleness are no errors.
+/// Fails on an I/O error. End of stream, an oversized line and an idle timeout are not errors.
 pub async fn serve<S>(stream: S, level: Level, context: &Context) -> io::Result<End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -102,10 +103,10 @@ where
     resume(stream, guest, context, Vec::new()).await
 }
 
-/// [`serve`] where another has read the beginning.
+/// Like [`serve`], for a connection whose first bytes (`said`) the caller has already read.
 ///
 /// # Errors
-/// As for [`serve`].
+/// See [`serve`].
 pub async fn resume<S>(stream: S, guest: Guest, context: &Context, said: Vec<u8>) -> io::Result<End>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -126,11 +127,11 @@ where
     session.run(stream, said).await
 }
 
-/// A line with its payload: what one turn of the session answers.
+/// A command line and its payload, processed as one unit.
 struct Input {
     line: String,
     payload: Option<String>,
-    /// How much of the buffer it took.
+    /// Number of buffer bytes consumed.
     taken: usize,
 }
 
@@ -141,7 +142,7 @@ impl Session<'_> {
         mut buffer: Vec<u8>,
     ) -> io::Result<End> {
         loop {
-            // Lines that came together are answered together.
+            // Process every complete line in the buffer before reading again.
             while let Some(input) = self.next(&buffer) {
                 buffer.drain(..input.taken);
                 if input.line.trim() == SOCKETS {
@@ -151,7 +152,7 @@ impl Session<'_> {
                 if let Some(watch) = self.watch.take() {
                     return follow(stream, watch).await.map(|()| End::Over);
                 }
-                // Only one who asked for a prompt says more than a line.
+                // Only interactive sessions accept more than one line.
                 if end || self.mode == Mode::Once {
                     return part(stream, !buffer.is_empty()).await;
                 }
@@ -174,7 +175,8 @@ impl Session<'_> {
         }
     }
 
-    /// The first line of the buffer, once its payload is there too.
+    /// Parses the first line of the buffer. Returns `None` until the line and its payload are
+    /// complete.
     fn next(&self, buffer: &[u8]) -> Option<Input> {
         let end = memchr::memchr(b'\n', buffer)?;
         let text = String::from_utf8_lossy(buffer.get(..end)?).into_owned();
@@ -197,8 +199,9 @@ impl Session<'_> {
         }
     }
 
-    /// Why nothing more is read of a command that is longer than the buffer size already. What changes all nodes may have a
-    /// longer payload, of who may give it.
+    /// Returns the error for a command that has outgrown the buffer, or `None` to keep reading.
+    /// Only commands that modify cluster state, sent by an authorised client, may have a longer
+    /// payload.
     fn refuses_more(&self, buffer: &[u8]) -> Option<String> {
         let first = memchr::memchr(b'\n', buffer).and_then(|end| buffer.get(..end));
         let text = String::from_utf8_lossy(first.unwrap_or_default());
@@ -226,7 +229,7 @@ impl Session<'_> {
         let last = commands.len() - 1;
         for (index, command) in commands.into_iter().enumerate() {
             let words = line::words(command);
-            // A payload belongs to the command that its mark stands behind.
+            // The payload belongs to the last command, which precedes the `<<` marker.
             let payload = payload.filter(|_| index == last);
             if self.execute(&words, payload, &mut out, stream).await? {
                 return self.send(&mut out, stream).await.map(|()| true);
@@ -255,7 +258,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Sends a dump piece by piece; traffic on this thread runs between the pieces.
+    /// Sends a dump in chunks, yielding to this thread's traffic between them.
     async fn send_pieces(
         &self,
         mut pieces: Box<dyn Pieces>,
@@ -270,7 +273,7 @@ impl Session<'_> {
         Ok(())
     }
 
-    /// Runs one command; true when it ends the session.
+    /// Runs one command. Returns true if it ends the session.
     async fn execute(
         &mut self,
         words: &[String],
@@ -345,7 +348,7 @@ impl Session<'_> {
                 Ok(pieces) => self.send_pieces(pieces, out, stream).await?,
                 Err(text) => self.message(3, &text, out),
             },
-            // Changes have been proposed.
+            // `run_command` has already proposed these changes.
             Outcome::Change(_) | Outcome::Said(..) => {}
         }
         if let Some(why) = stale.filter(|_| command::says_when_stale(words)) {
@@ -354,7 +357,7 @@ impl Session<'_> {
         Ok(false)
     }
 
-    /// Runs one command, and has changed what it wants to be changed.
+    /// Runs one command and proposes the change that it returns, if any.
     async fn run_command(
         &self,
         command: &Command,
@@ -377,7 +380,7 @@ impl Session<'_> {
         }
     }
 
-    /// Has a change made: on all nodes, or on this one.
+    /// Applies a change, either cluster-wide or on this node only.
     async fn propose(&self, plan: &Plan, change: Change, terms: Terms<'_>) -> Applied {
         let Terms { shared, stale, deadline } = terms;
         let stage = &self.context.stage;
@@ -401,7 +404,7 @@ impl Session<'_> {
         self.context.authority.propose(stage, change.portable(plan)?, &self.by, deadline).await
     }
 
-    /// Runs a command that the program adds.
+    /// Runs a command added by the embedding program.
     async fn execute_added(
         &self,
         command: &extension::Command,
@@ -463,7 +466,8 @@ impl Session<'_> {
         false
     }
 
-    /// A message with its severity (syslog's: 3 error, 6 info), if the session wants to see it.
+    /// Writes a message, prefixed with its syslog severity (3 for error, 6 for info) if
+    /// `set severity-output` is enabled.
     fn message(&self, severity: u8, text: &str, out: &mut String) {
         match (self.severity, severity) {
             (Severity::None, _) => {}
@@ -485,13 +489,14 @@ impl Session<'_> {
     }
 }
 
-/// True for a mode that the master socket sets for one who has set it there: nobody asked this session.
+/// Returns true for a mode switch that the master socket injects on behalf of its client. It must
+/// produce no output.
 fn is_silent(words: &[String]) -> bool {
     matches!(words, [mode, _, quiet] if quiet == "-" && matches!(mode.as_str(), "expert-mode" | "experimental-mode"))
 }
 
-/// Ends a session. What its client goes on to say (`talks`) is dropped for a while: a connection that is closed with
-/// something unread is reset, and may take the answer along.
+/// Closes a session. If the client may still be sending (`talks`), discards its input for a while:
+/// closing with unread data resets the connection, which could lose the response.
 async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin, talks: bool) -> io::Result<End> {
     stream.flush().await?;
     stream.shutdown().await?;
@@ -503,7 +508,7 @@ async fn part(mut stream: impl AsyncRead + AsyncWrite + Unpin, talks: bool) -> i
     Ok(End::Over)
 }
 
-/// Sends messages as they come, until the client says anything or closes.
+/// Streams ring messages until the client sends any input or closes the connection.
 async fn follow(mut stream: impl AsyncRead + AsyncWrite + Unpin, mut watch: Watch) -> io::Result<()> {
     let mut said = [0];
     loop {
@@ -515,7 +520,7 @@ async fn follow(mut stream: impl AsyncRead + AsyncWrite + Unpin, mut watch: Watc
     }
 }
 
-/// The buffer begins with a command whose payload goes on.
+/// Returns true if the buffer starts with a command whose payload is still incomplete.
 fn in_payload(buffer: &[u8]) -> bool {
     let first = memchr::memchr(b'\n', buffer).and_then(|end| buffer.get(..end));
     first.is_some_and(|text| line::payload(String::from_utf8_lossy(text).trim_end_matches('\r')).is_some())

@@ -1,15 +1,15 @@
-//! `help`, and what to say to an unknown command.
+//! Output of `help` and suggestions for unknown commands.
 
 use super::command::{ALWAYS_SHOWN, COMMANDS, Command};
 use crate::extension::Extension;
 use std::collections::HashSet;
 
-/// The answer to `help`, with the words after it.
+/// Returns the output of `help` for the given arguments.
 pub(super) fn help(words: &[String], extension: &Extension) -> String {
     list("The following commands are valid at this level:", words, extension)
 }
 
-/// The answer to words that name no command.
+/// Returns the error message for an unknown command, with suggestions.
 pub(super) fn unknown(words: &[String], extension: &Extension) -> String {
     let first = words.first().map_or("", String::as_str);
     let end = if first.is_empty() {
@@ -20,7 +20,7 @@ pub(super) fn unknown(words: &[String], extension: &Extension) -> String {
     list(&format!("Unknown command: '{first}'{end}"), words, extension)
 }
 
-/// A command as it is listed.
+/// One entry in the command list.
 #[derive(Clone, Copy)]
 struct Line {
     words: &'static [&'static str],
@@ -28,7 +28,8 @@ struct Line {
     doc: &'static str,
 }
 
-/// All commands by name, those that the program adds among them; then those that every list ends with.
+/// Returns all commands sorted by name, including extensions, and separately the commands that end
+/// every list.
 fn lines(extension: &Extension) -> (Vec<Line>, Vec<Line>) {
     let own = COMMANDS.iter().map(|&Command { words, usage, doc, .. }| Line { words, usage, doc });
     let mut named: Vec<_> = own.collect();
@@ -50,23 +51,24 @@ fn list(title: &str, words: &[String], extension: &Extension) -> String {
     out
 }
 
-/// Most commands that are offered for a word that is not quite right.
+/// Maximum number of suggestions for a misspelt keyword.
 const OFFERED: usize = 5;
 
-/// Commands that share the longest beginning with `words`; where the next word is not one of theirs, the likeliest.
+/// Returns the commands that share the longest prefix with `words`. If the next word matches none
+/// of them, returns the closest ones.
 fn matching<'a>(commands: &'a [Line], words: &[String]) -> Vec<&'a Line> {
     let shared = |command: &Line| command.words.iter().zip(words).take_while(|(a, b)| a == b).count();
     let most = commands.iter().map(shared).max().unwrap_or(0);
     let near = commands.iter().filter(|command| shared(command) == most);
     let Some(word) = words.get(most).filter(|word| !word.is_empty()) else { return near.collect() };
-    // A whole command with arguments after it.
+    // The input is a complete command followed by arguments.
     if most > 0 && near.clone().any(|command| command.words.len() == most) {
         return near.collect();
     }
     let mut ranked: Vec<_> = near
         .clone()
         .filter_map(|command| {
-            // A later word that fits says more than letters do.
+            // An exact match on a later word outweighs spelling distance.
             let fits = command.words.iter().zip(words).skip(most + 1).any(|(name, word)| name == word);
             let distance = if fits { 0 } else { distance(command.words.get(most)?, word) };
             (distance <= word.len()).then_some((distance, command))
@@ -81,7 +83,7 @@ fn matching<'a>(commands: &'a [Line], words: &[String]) -> Vec<&'a Line> {
     offered
 }
 
-/// How far two words are apart, by their pairs of neighbouring letters.
+/// Returns the number of bigrams that occur in only one of the two words.
 fn distance(a: &str, b: &str) -> usize {
     let pairs = |word: &str| -> HashSet<(u8, u8)> {
         let padded = [b" ", word.as_bytes(), b" "].concat();

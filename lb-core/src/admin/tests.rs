@@ -18,7 +18,7 @@ fn context() -> Context {
     on(stats::tests::plan())
 }
 
-/// A context of a plan that runs.
+/// Builds a session context with `plan` as the active plan.
 fn on(plan: Arc<Plan>) -> Context {
     let running = plan.clone();
     Context {
@@ -33,7 +33,7 @@ fn on(plan: Arc<Plan>) -> Context {
     }
 }
 
-/// Sends all of `input` at once, as one who closes behind it, and gives all that comes back.
+/// Sends all of `input`, closes the write side and returns the complete output.
 async fn ask_as(context: &Context, level: Level, input: &str) -> String {
     let (mut near, far) = tokio::io::duplex(1 << 20);
     near.write_all(input.as_bytes()).await.unwrap();
@@ -51,7 +51,7 @@ async fn ask(input: &str) -> String {
     ask_as(&context(), Level::Admin, input).await
 }
 
-/// Answers read off haproxy 2.6.12, and off 3.2 where they differ.
+/// Expected output was recorded from HAProxy 2.6.12, or from 3.2 where the two differ.
 #[tokio::test]
 async fn answers_are_haproxys() {
     for (input, expected) in [
@@ -192,7 +192,7 @@ async fn unknown_commands_get_a_hint() {
     assert!(answer.starts_with("The following commands are valid at this level:\n  set server "), "{answer}");
 }
 
-/// What HAProxy 3.5 knows is done, or told why not.
+/// Every HAProxy 3.5 command is either implemented or rejected with an explanation.
 #[tokio::test]
 async fn every_command_of_haproxy_is_known() {
     let context = context();
@@ -231,7 +231,7 @@ async fn states_change() {
 #[tokio::test]
 async fn servers_state_is_haproxys() {
     let text = ask("show servers state\n").await;
-    // The sixth number is the time since the last change.
+    // Mask the time since the last state change.
     let timeless = |text: &str| -> Vec<String> {
         let mask = |line: &str| {
             let mut words: Vec<_> = line.split(' ').collect();
@@ -281,7 +281,7 @@ async fn sessions_with_a_prompt_stay() {
         assert_eq!(say("prompt i\n").await, "\n");
         assert_eq!(say("show cli level\n").await, "admin\n\n");
         assert_eq!(say("prompt timed\n").await, "\n[0:00:00:00]> ");
-        // Then it says nothing more, and the session ends by its timeout.
+        // The client then stays idle until the session times out.
         assert_eq!(say("set timeout cli 1\n").await, "\n[0:00:00:00]> ");
         let begin = tokio::time::Instant::now();
         assert_eq!(near.read(&mut buffer).await.unwrap(), 0);
@@ -381,7 +381,7 @@ fn changes_survive_the_wire() {
     is_wire::<Change>();
 }
 
-/// The recorded session with maps and ACLs, but for the ids of entries.
+/// Replays map and ACL commands recorded from HAProxy, ignoring entry IDs.
 #[tokio::test]
 async fn lists_of_patterns_are_changed_as_in_haproxy() {
     use crate::compile::compile;
@@ -423,14 +423,14 @@ async fn lists_of_patterns_are_changed_as_in_haproxy() {
             wrong.push((command, format!("{command}\n{answer}instead of\n{expected}")));
         }
     }
-    // Not yet as in HAProxy: a map is no ACL's list to be added to with a reason of its own, and an entry whose value
-    // or pattern is refused counts all the same.
+    // Known differences from HAProxy: the error for `add acl` on a map, and the entry counts after
+    // a pattern or value was rejected.
     let known = ["add acl DIR/x.map bar", "show map", "show map", "show acl"];
     let (commands, texts): (Vec<_>, Vec<_>) = wrong.into_iter().unzip();
     assert_eq!(commands, known, "{}", texts.join("\n"));
 }
 
-/// Answers read off haproxy 3.2.
+/// Expected output was recorded from HAProxy 3.2.
 #[tokio::test]
 async fn names_and_those_who_track_change() {
     let context = compiled(
@@ -457,7 +457,7 @@ async fn names_and_those_who_track_change() {
 async fn addresses_change() {
     let context = context();
     let ask = async |line: &str| ask_as(&context, Level::Admin, line).await;
-    // Answers read off haproxy 3.2.
+    // Expected output was recorded from HAProxy 3.2.
     for (line, expected) in [
         (
             "set server be/s1 addr 127.0.0.9\n",
@@ -488,13 +488,13 @@ async fn addresses_change() {
     );
 }
 
-/// A context of a plan that is compiled from this text.
+/// Compiles `text` and builds a session context for the resulting plan.
 fn compiled(text: &str) -> Context {
     let head = "defaults\n mode http\n timeout client 5s\n timeout server 5s\n timeout connect 5s\n";
     on(Arc::new(crate::testing::plan(&format!("{head}{text}"), None).unwrap()))
 }
 
-/// Answers read off haproxy 2.6.12.
+/// Expected output was recorded from HAProxy 2.6.12.
 #[tokio::test]
 async fn rings_show_what_they_keep() {
     let context = compiled(
@@ -525,7 +525,7 @@ async fn rings_show_what_they_keep() {
     ] {
         assert_eq!(ask_as(&context, Level::Admin, &format!("{line}\n")).await, expected, "{line}");
     }
-    // Those that come are sent at once; the next word of the client ends it.
+    // With `-w`, new messages are streamed immediately until the client sends input.
     let (mut near, far) = tokio::io::duplex(1 << 16);
     let session = serve(far, Level::Admin, &context);
     let talk = async {
@@ -544,7 +544,7 @@ async fn rings_show_what_they_keep() {
     assert_eq!((&heard[..], &rest[..]), (&b"four\n"[..], &b""[..]));
 }
 
-/// Answers read off haproxy 2.6.12.
+/// Expected output was recorded from HAProxy 2.6.12.
 #[tokio::test]
 async fn frontends_close_and_open() {
     let context = compiled("global\n set-var proc.admin_test str(a\\ b)\nfrontend f\n bind 127.0.0.1:80\n");

@@ -1,4 +1,4 @@
-//! What each change does.
+//! Applies runtime changes to the plan.
 
 use super::clear::{clear, clear_server};
 use super::{Aim, Change, PatternEdit, find, find_list};
@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 impl Change {
-    /// Makes the change on this node. Made twice it leaves what it leaves once, though the second time may be an error: a
-    /// server that it adds is there, one that it deletes is not.
+    /// Applies the change on this node. Applying it twice leaves the same state, although the
+    /// second call may fail, for example because an added server already exists.
     ///
     /// # Errors
-    /// What it names is not there, or what else forbids it.
+    /// Fails if the target does not exist or the change is not allowed.
     pub fn apply(&self, plan: &Plan) -> Applied {
         match self {
             Self::Weight { backend, server, weight } => find(plan, backend, server)?.set_weight(*weight),
@@ -31,7 +31,7 @@ impl Change {
             }
             Self::Health { backend, server, health } => {
                 let server = find(plan, backend, server)?;
-                // What is in maintenance has no health until it leaves.
+                // A server in maintenance has no health state until it leaves maintenance.
                 if !server.in_maintenance() {
                     server.set_operational(Operational::of(*health));
                 }
@@ -126,7 +126,7 @@ impl Change {
     }
 }
 
-/// Another session prepared that version at the same moment.
+/// Error returned when another session prepared the same map or ACL version concurrently.
 pub const TAKEN: &str = "This version has been prepared by another session meanwhile, repeat the command.";
 
 impl PatternEdit {
@@ -173,7 +173,7 @@ impl Aim {
     }
 }
 
-/// Opens or closes a frontend's entrance, and tells so.
+/// Resumes, pauses or stops a frontend and logs the transition.
 fn turn(plan: &Plan, frontend: &Frontend, entrance: Entrance) {
     if frontend.gate.get() == entrance {
         return;
@@ -194,7 +194,7 @@ fn turn(plan: &Plan, frontend: &Frontend, entrance: Entrance) {
     process::tell(Severity::Warning, &text);
 }
 
-/// Sends a server's connections to another address, which ends a maintenance for the lack of one.
+/// Changes a server's address and clears any maintenance caused by failed resolution.
 fn move_to(backend: &Backend, server: &Arc<Server>, ip: Option<IpAddr>, port: Option<u16>) -> Applied {
     let before = server.address();
     let Some(to) = ip.or(before.ip()) else { return Err("The server has no address yet.".into()) };

@@ -1,4 +1,4 @@
-//! Whether a change could be made, before others are asked.
+//! Validates a change locally before it is proposed to the cluster.
 
 use super::{Change, PatternEdit, find, find_list};
 use crate::acl::Versions;
@@ -6,11 +6,11 @@ use crate::admin::authority::Applied;
 use crate::compile::{self, Obstacle, Plan};
 
 impl Change {
-    /// Finds what would keep this node from making the change, as far as it can tell without making it: where it finds nothing,
-    /// [`Change::apply`] may still fail. Nothing is changed.
+    /// Checks whether this node could apply the change, without modifying anything. The check is
+    /// not exhaustive, so [`Change::apply`] may still fail.
     ///
     /// # Errors
-    /// What is wrong, in the words of [`Change::apply`].
+    /// Returns the error that [`Change::apply`] would return.
     pub fn check(&self, plan: &Plan) -> Applied {
         match self {
             Self::AddServer { backend, server, words } => {
@@ -34,7 +34,7 @@ impl Change {
 }
 
 impl PatternEdit {
-    /// Versions and keys; whether a value is one for the map shows when it is there.
+    /// Validates versions and keys. Map values are only validated when they are inserted.
     fn check(&self, versions: &Versions, kind: &str) -> Applied {
         let there = |key: &str| versions.has(key);
         match self {

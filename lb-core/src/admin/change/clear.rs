@@ -1,4 +1,4 @@
-//! Numbers begin anew (`clear counters`).
+//! Resets statistics counters (`clear counters`).
 
 use crate::compile::Plan;
 use crate::proxy::{ProxyCounters, ProxyStats};
@@ -7,7 +7,7 @@ use crate::thread::{PerThread, RateLimit};
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Maxima begin at what there is now; with `all`, every counter at zero.
+/// Resets the maxima to the current values. With `all`, also resets every counter to zero.
 pub(super) fn clear(plan: &Plan, all: bool) {
     let of_proxy = |stats: &ProxyStats| {
         clear_max(&stats.current, &stats.current_max);
@@ -35,7 +35,7 @@ pub(super) fn clear(plan: &Plan, all: bool) {
     }
 }
 
-/// Every counter of a server begins at zero.
+/// Resets all counters of a server to zero.
 pub(super) fn clear_server(server: &Server) {
     clear_one(server, true);
 }
@@ -49,7 +49,7 @@ fn clear_one(server: &Server, all: bool) {
     }
 }
 
-/// Counters of checks and of what followed from them begin anew.
+/// Resets a server's failed-check, down-transition, downtime and `observe` counters.
 fn clear_checks(server: &Server) {
     [&server.downs, &server.downtime, &server.observed.reactions]
         .into_iter()
@@ -59,7 +59,7 @@ fn clear_checks(server: &Server) {
     }
 }
 
-/// A maximum begins at what there is now.
+/// Resets a maximum to the current value.
 fn clear_max(now: &AtomicU32, max: &AtomicU32) {
     max.store(now.load(Ordering::Relaxed), Ordering::Relaxed);
 }

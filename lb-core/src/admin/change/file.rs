@@ -1,4 +1,5 @@
-//! What the configuration says of what a change changes: where that is no longer what it was, the configuration counts.
+//! Relates runtime changes to the configured values that they override. If a reload changes such a
+//! value, the configuration takes precedence.
 
 use super::{Change, find, find_list};
 use crate::compile::{Plan, fingerprint};
@@ -6,7 +7,8 @@ use crate::server::Server;
 use std::sync::Arc;
 
 impl Change {
-    /// A number that stands for what the file says about it; 0: nothing.
+    /// Returns a fingerprint of the configured value that this change overrides, or 0 if there is
+    /// none.
     pub fn base(&self, plan: &Plan) -> u64 {
         let of = |read: fn(&Server) -> u64| {
             let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
@@ -21,7 +23,7 @@ impl Change {
             Self::Address { .. } | Self::Fqdn { .. } => of(|server| fingerprint(&server.config.address)),
             Self::Checks { agent: false, .. } => of(|server| fingerprint(&server.config.check.enabled)),
             Self::Aim { .. } => of(|server| fingerprint(&server.config.check)),
-            // One that a command added stands in no file.
+            // A server added at runtime is not in the configuration.
             Self::DeleteServer { .. } => {
                 of(|server| if server.dynamic { 0 } else { fingerprint(&server.config) })
             }
@@ -35,7 +37,8 @@ impl Change {
         }
     }
 
-    /// What it sets is found anew by health checks all the time, so that it is no more than a beginning.
+    /// Returns true if the change only sets an initial state that health or agent checks will
+    /// overwrite.
     pub fn is_passing(&self, plan: &Plan) -> bool {
         matches!(self, Self::Health { .. } | Self::Agent { .. })
             && self.server().is_some_and(|(backend, server)| {

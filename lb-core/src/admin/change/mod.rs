@@ -1,4 +1,5 @@
-//! Changes that commands make, as values by names: what a cluster agrees on before it is done.
+//! Runtime state changes as serialisable values. They refer to objects by name, so that a cluster
+//! can commit them before applying them.
 
 pub use apply::TAKEN;
 
@@ -20,203 +21,204 @@ use serde::{Deserialize, Serialize};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// A change of run-time state.
+/// A change to the runtime state, requested through the runtime API.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
-    /// A server's weight, 0 to 256.
+    /// Sets a server's weight.
     Weight {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The weight.
+        /// The new weight, from 0 to 256.
         weight: u32,
     },
-    /// A server's administrative state.
+    /// Sets a server's administrative state.
     State {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The state.
+        /// The new administrative state.
         state: ServerState,
     },
-    /// A server's operational state, as if health checks had found it.
+    /// Forces a server's operational state, as if health checks had determined it.
     Health {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The state, as `srv_op_state` numbers it.
+        /// The new state, encoded as in `srv_op_state`.
         health: u8,
     },
-    /// A server's `maxconn`.
+    /// Sets a server's `maxconn`.
     ServerMaxconn {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The limit; 0: none.
+        /// The connection limit, or 0 for unlimited.
         maxconn: u32,
     },
-    /// A frontend's `maxconn`.
+    /// Sets a frontend's `maxconn`.
     FrontendMaxconn {
-        /// The frontend.
+        /// The frontend name.
         frontend: String,
-        /// The limit; 0: none.
+        /// The connection limit, or 0 for unlimited.
         maxconn: u32,
     },
-    /// The process's `maxconn`.
+    /// Sets the global `maxconn`.
     GlobalMaxconn {
-        /// The limit.
+        /// The process-wide connection limit.
         maxconn: u32,
     },
-    /// A server's address and port; `None` keeps the present one.
+    /// Sets a server's address and port.
     Address {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The address.
+        /// The new IP address, or `None` to keep the current one.
         ip: Option<IpAddr>,
-        /// The port.
+        /// The new port, or `None` to keep the current one.
         port: Option<u16>,
     },
-    /// A new backend.
+    /// Creates a backend (`add backend`).
     AddBackend {
-        /// The backend.
+        /// The name of the new backend.
         backend: String,
-        /// The named `defaults` section that it starts from.
+        /// The named `defaults` section that the backend inherits from.
         defaults: String,
-        /// The defaults are for HTTP (or, false, for TCP); none: what the section says.
+        /// True for `mode http`, false for `mode tcp`, or `None` to inherit the mode from the
+        /// `defaults` section.
         http: Option<bool>,
-        /// Its `guid`.
+        /// The backend's `guid`, if given.
         guid: Option<String>,
     },
-    /// A backend is no more.
+    /// Deletes a backend (`del backend`).
     DeleteBackend {
-        /// The backend.
+        /// The backend name.
         backend: String,
     },
-    /// A new server of a backend.
+    /// Adds a server to a backend (`add server`).
     AddServer {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The name of the new server.
         server: String,
-        /// What a line of a file would say behind its name.
+        /// The address and options, as they would follow the name on a `server` line.
         words: Vec<String>,
     },
-    /// A server of a backend is no more.
+    /// Removes a server from a backend (`del server`).
     DeleteServer {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
     },
-    /// Whether a server is checked.
+    /// Enables or disables a server's health checks or agent checks.
     Checks {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The agent is meant, not its health checks.
+        /// True for the agent check, false for the health check.
         agent: bool,
-        /// Checks are made.
+        /// Whether the checks run.
         enabled: bool,
     },
-    /// Whether a frontend accepts connections.
+    /// Enables, disables or shuts down a frontend.
     Frontend {
-        /// The frontend.
+        /// The frontend name.
         frontend: String,
-        /// What it does with new connections from now on.
+        /// Whether the frontend accepts new connections after the change.
         entrance: Entrance,
     },
-    /// Whether rules may choose a backend.
+    /// Publishes or unpublishes a backend.
     Publish {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// They may.
+        /// Whether rules may select the backend.
         published: bool,
     },
-    /// Where checks of a server go, and what they ask.
+    /// Sets the address, port or `agent-send` string of a server's checks.
     Aim {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The checks are those of the server's agent.
+        /// True for the agent check, false for the health check.
         agent: bool,
-        /// What changes.
+        /// The check settings to change.
         aim: Aim,
     },
-    /// What an agent would have said of its server.
+    /// Forces a server up or down, as if its agent had reported that state.
     Agent {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The server is up.
+        /// Whether the server is marked as up.
         up: bool,
     },
-    /// The host name that a server's address is of.
+    /// Sets the hostname from which a server's address is resolved.
     Fqdn {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The name.
+        /// The new hostname.
         name: String,
     },
-    /// A list of patterns: a map, or those of an ACL.
+    /// Edits a map or an ACL pattern list.
     Patterns {
-        /// The file that it was read from, or `#` and its number.
+        /// The file name of the list, or `#<id>`.
         list: String,
-        /// What is done to it.
+        /// The edit to apply.
         edit: PatternEdit,
     },
-    /// A limit of the process per second.
+    /// Sets a process-wide rate limit.
     RateLimit {
-        /// Sessions are meant, not connections.
+        /// True for the session rate, false for the connection rate.
         sessions: bool,
-        /// The limit; 0: none.
+        /// The limit per second, or 0 for unlimited.
         max: u32,
     },
-    /// A variable of the process.
+    /// Sets a process-wide variable.
     Variable {
-        /// The name, with its scope.
+        /// The variable name, including its scope.
         name: String,
-        /// What it is set to.
+        /// The new value.
         value: Value,
     },
-    /// Certificates, and what else TLS has read.
+    /// Edits a certificate or another file in the TLS store.
     Tls(crate::tls::Edit),
-    /// All counters of a server begin anew.
+    /// Resets all counters of one server.
     ClearServer {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
     },
-    /// Maxima, or all counters, begin anew.
+    /// Resets the recorded maxima, or all counters (`clear counters`).
     ClearCounters {
-        /// All entries.
+        /// Whether to reset every counter rather than only the maxima.
         all: bool,
     },
-    /// Whether traffic to a server is encrypted.
+    /// Enables or disables TLS towards a server.
     Encryption {
-        /// The backend.
+        /// The backend name.
         backend: String,
-        /// The server.
+        /// The server name.
         server: String,
-        /// The traffic is.
+        /// Whether connections to the server use TLS.
         encrypted: bool,
     },
 }
 
 /// The value of a variable.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)] // each is the type of that name
+#[allow(missing_docs)] // The variants mirror the sample types.
 pub enum Value {
     Bool(bool),
     Int(i64),
@@ -249,71 +251,71 @@ impl From<&Value> for Sample<'static> {
     }
 }
 
-/// Where checks go, and what they ask; `None` keeps what there is.
+/// New destination and `agent-send` string of a check. `None` keeps the current setting.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[allow(missing_docs)] // each is the word of that name
+#[allow(missing_docs)] // The fields mirror the `set server` keywords.
 pub struct Aim {
     pub ip: Option<IpAddr>,
     pub port: Option<u16>,
     pub send: Option<String>,
 }
 
-/// What commands do to a list of patterns.
+/// An edit to a map or an ACL pattern list.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PatternEdit {
-    /// Adds entries to a version, or to the current one.
+    /// Adds entries to the list.
     Add {
-        /// The version.
+        /// The version to add to, or `None` for the current one.
         version: Option<u32>,
-        /// Patterns, for maps with their values.
+        /// The patterns to add, each with a value if the list is a map.
         entries: Vec<(String, Option<String>)>,
     },
-    /// Gives the entries of a key another value.
+    /// Replaces the value of every entry with a given key.
     Set {
-        /// The key, or `#` and an entry's id.
+        /// The key, or `#<entry id>`.
         key: String,
-        /// The value.
+        /// The new value.
         value: String,
     },
-    /// Removes the entries of a key.
+    /// Removes every entry with a given key.
     Delete {
-        /// The key, or `#` and an entry's id.
+        /// The key, or `#<entry id>`.
         key: String,
     },
-    /// Removes all entries of a version, or of the current one.
+    /// Removes all entries from one version of the list.
     Clear {
-        /// The version.
+        /// The version to clear, or `None` for the current one.
         version: Option<u32>,
     },
-    /// Begins a version, and those before it.
+    /// Allocates all versions up to and including `version`.
     Prepare {
-        /// The version.
+        /// The new version number.
         version: u32,
     },
-    /// Makes a version the current one.
+    /// Makes a prepared version the current one.
     Commit {
-        /// The version.
+        /// The version to commit.
         version: u32,
     },
-    /// Gives one of the entries of a key another value.
+    /// Replaces the value of a single entry, identified by key and position.
     SetNth {
-        /// The key.
+        /// The key of the entry.
         key: String,
-        /// Which of its entries, from 0.
+        /// Zero-based index among the entries with this key.
         nth: u32,
-        /// The value.
+        /// The new value.
         value: String,
     },
-    /// Removes one of the entries of a key.
+    /// Removes a single entry, identified by key and position.
     DeleteNth {
-        /// The key.
+        /// The key of the entry.
         key: String,
-        /// Which of its entries, from 0.
+        /// Zero-based index among the entries with this key.
         nth: u32,
     },
 }
 
-/// A list of patterns by its file or `#` and its number.
+/// Finds a map or ACL pattern list by file name or `#<id>`.
 pub(super) fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Reference>, String> {
     let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
     let found = plan.references.iter().find(|reference| match id {
@@ -323,12 +325,12 @@ pub(super) fn find_list<'a>(plan: &'a Plan, name: &str) -> Result<&'a Arc<Refere
     found.ok_or_else(|| "There is no such list of patterns.".to_owned())
 }
 
-/// A backend by its name.
+/// Finds a backend by name.
 pub(super) fn backend(plan: &Plan, name: &str) -> Result<Arc<Backend>, String> {
     plan.backends.find(name).ok_or_else(|| "No such backend.".to_owned())
 }
 
-/// A server by its names.
+/// Finds a server by backend name and server name.
 pub(super) fn find(plan: &Plan, backend_name: &str, server: &str) -> Result<Arc<Server>, String> {
     backend(plan, backend_name)?.servers.find(server).ok_or_else(|| "No such server.".to_owned())
 }

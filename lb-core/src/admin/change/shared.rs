@@ -1,4 +1,5 @@
-//! How nodes of a cluster make changes: all in one order, some a second time, and each on what its own file says.
+//! Applying changes in a cluster. All nodes apply them in the same order, possibly more than once,
+//! each on top of its own configuration.
 
 use super::{Change, PatternEdit, find, find_list};
 use crate::acl::Versions;
@@ -10,12 +11,14 @@ use crate::server::admin;
 use std::sync::Arc;
 
 impl Change {
-    /// Other nodes make the change, too, in the order of a log. These stay with one node:
-    /// - counters, which are each node's own;
-    /// - certificates: their keys may be in no log ([`Authority::spread`](crate::admin::Authority::spread));
-    /// - TLS to a server, which nodes of earlier versions cannot switch off;
-    /// - the end of a frontend, which lasts as long as its process;
-    /// - backends that are not in the file.
+    /// Returns true if the change is replicated to the other nodes through the log. These changes
+    /// stay local:
+    /// - clearing counters, which are per node;
+    /// - certificate edits, because private keys must never enter the log
+    ///   ([`Authority::spread`](crate::admin::Authority::spread));
+    /// - toggling TLS to a server, which nodes running older versions cannot disable;
+    /// - shutting down a frontend, which lasts for the lifetime of the process;
+    /// - adding or deleting backends at runtime.
     pub fn is_shared(&self) -> bool {
         !matches!(
             self,
@@ -29,10 +32,11 @@ impl Change {
         )
     }
 
-    /// The change in words that mean the same on other nodes: entries of lists are numbered by each node.
+    /// Rewrites the change so that it means the same on every node. Pattern entry IDs are
+    /// node-local, so they are replaced by key and position.
     ///
     /// # Errors
-    /// What it names is not there.
+    /// Fails if the entry does not exist.
     pub fn portable(self, plan: &Plan) -> Result<Self, String> {
         let Self::Patterns { list, edit } = self else { return Ok(self) };
         let ordinal = |key: &str| find_list(plan, &list).ok()?.versions().ordinal(key);
@@ -50,16 +54,16 @@ impl Change {
         Ok(Self::Patterns { list, edit })
     }
 
-    /// Makes the change as a node of a cluster: where it is made already, nothing is left to do, and it is no error. Entries of
-    /// lists that are there with the same value are not added again.
+    /// Applies a replicated change idempotently: a change that is already in effect is not an
+    /// error, and list entries that exist with the same value are not added again.
     ///
     /// # Errors
-    /// What it names is not there, or what else forbids it.
+    /// Fails if the target does not exist or the change is not allowed.
     pub fn settle(&self, plan: &Plan) -> Applied {
         match self {
             Self::DeleteServer { backend, server } => {
                 let Ok(found) = find(plan, backend, server) else { return Ok(()) };
-                // The node that was asked has seen that it is.
+                // The proposing node has already verified that the server is in maintenance.
                 found.set_admin(admin::FORCED_MAINT, 0);
                 compile::delete_server(plan, &*super::backend(plan, backend)?, server)
             }
@@ -68,22 +72,23 @@ impl Change {
         }
     }
 
-    /// The change has to wait until a server has no connections any more.
+    /// Returns true if the change deletes a server that still has connections and must therefore
+    /// wait. Also puts that server into maintenance.
     pub fn is_delayed(&self, plan: &Plan) -> bool {
         let Self::DeleteServer { backend, server } = self else { return false };
         let Ok(found) = find(plan, backend, server) else { return false };
-        // The server shall get no more connections.
+        // Stop sending new connections to the server.
         found.set_admin(admin::FORCED_MAINT, 0);
         matches!(compile::removable(plan, &found), Err(compile::Obstacle::Passing(_)))
     }
 
-    /// The change is about a server that a command added, and that is there.
+    /// Returns true if the change targets an existing server that was created by `add server`.
     pub fn is_of_added(&self, plan: &Plan) -> bool {
         let found = self.server().and_then(|(backend, server)| find(plan, backend, server).ok());
         found.is_some_and(|server| server.dynamic && !server.discovered)
     }
 
-    /// The list of patterns that it edits, and how.
+    /// Returns the list name and the edit, if this change edits a map or ACL.
     pub fn as_patterns(&self) -> Option<(&str, &PatternEdit)> {
         match self {
             Self::Patterns { list, edit } => Some((list, edit)),
@@ -91,7 +96,7 @@ impl Change {
         }
     }
 
-    /// The backend and the server that it is about.
+    /// Returns the backend and server names, if this is a replicated change that targets a server.
     pub fn server(&self) -> Option<(&str, &str)> {
         match self {
             Self::Weight { backend, server, .. }
@@ -110,7 +115,7 @@ impl Change {
     }
 }
 
-/// Servers that commands added.
+/// Returns the backend and server names of all servers created by `add server`.
 pub fn added_servers(plan: &Plan) -> Vec<(String, String)> {
     let of = |backend: &Arc<Backend>| -> Vec<_> {
         let servers = backend.servers.load();
@@ -120,7 +125,8 @@ pub fn added_servers(plan: &Plan) -> Vec<(String, String)> {
     plan.backends.load().iter().flat_map(of).collect()
 }
 
-/// Makes edits of one list, which is arranged anew once. What became of each.
+/// Applies several edits to one list idempotently, rebuilding the list only once. Returns the
+/// result of each edit.
 pub fn settle_patterns<'a>(
     plan: &Plan,
     list: &str,
@@ -137,7 +143,7 @@ pub fn settle_patterns<'a>(
     made.unwrap_or_default()
 }
 
-/// Gives a list the version numbers that it has on other nodes.
+/// Sets a list's version numbers to match those on the other nodes.
 pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
     if let Ok(reference) = find_list(plan, list) {
         let _ = reference.change(|versions| {
@@ -147,7 +153,7 @@ pub fn renumber_patterns(plan: &Plan, list: &str, current: u32, next: u32) {
     }
 }
 
-/// Lists that no command has changed since they were read.
+/// Returns the names of the lists that no command has modified since they were loaded.
 pub fn pristine_lists(plan: &Plan) -> Vec<String> {
     let pristine = plan.references.iter().filter(|reference| !reference.is_edited());
     pristine.map(|reference| reference.name()).collect()
@@ -157,7 +163,7 @@ impl PatternEdit {
     fn settle(&self, versions: &mut Versions, kind: &str) -> Applied {
         match self {
             Self::Add { version, entries } => {
-                // The cluster has numbered it.
+                // The cluster allocated this version, so it may not exist on this node yet.
                 version.iter().for_each(|version| versions.prepare(*version));
                 for (key, value) in versions.lacking(*version, entries) {
                     versions.add(*version, key, value.as_deref(), kind)?;

@@ -1,8 +1,9 @@
-//! Commands of HAProxy for what lb does not have. Each says so, and what to use instead; no list shows them.
+//! HAProxy commands that lb does not support. Each returns an explanation and an alternative;
+//! `help` omits them.
 
 use super::{Command, Level, Outcome};
 
-/// A command that tells why there is nothing to do for it.
+/// Defines a stub command that explains why it is not supported.
 macro_rules! absent {
     ($level:ident, [$($word:literal),+], $why:literal) => {
         absent!($level, [$($word),+], $why, |_| Outcome::Error($why.into()))

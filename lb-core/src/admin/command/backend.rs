@@ -1,4 +1,4 @@
-//! `add backend`, `del backend`.
+//! The `add backend` and `del backend` commands.
 
 use super::{Call, Change, Command, Outcome};
 use crate::admin::change::backend;

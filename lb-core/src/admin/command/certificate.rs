@@ -1,9 +1,10 @@
-//! Commands that change certificates, authorities and lists of them (management guide 9.3 "set ssl cert" and its kin).
+//! Commands that modify certificates, CA files, CRL files and crt-lists (management guide 9.3,
+//! `set ssl cert` and related commands).
 
 use super::{Call, Change, Command, Outcome};
 use crate::tls::{Edit, Kind, Secret, decode};
 
-/// A row: its words, its line in `help`, and what it does.
+/// Defines an admin-level command from its name, help text and handler.
 macro_rules! row {
     ($name:ident, [$($word:literal),+], $usage:literal, $doc:literal, $run:expr) => {
         pub(super) const $name: Command = Command::admin(&[$($word),+], $usage, $doc, $run);
@@ -63,7 +64,7 @@ row!(
     ["commit", "ssl", "crl-file"],
     "commit ssl crl-file <crlfile>",
     "commit a CRL file",
-    // HAProxy speaks of the other kind here.
+    // HAProxy also prints `ca-file` in this `crl-file` error.
     |call| named(call, "'commit ssl ca-file' expects a filename", |name| Edit::Commit(Kind::Revoked, name))
 );
 row!(
@@ -238,10 +239,10 @@ row!(
     }
 );
 
-/// What `acme challenge_ready` needs.
+/// Usage error of `acme challenge_ready`.
 const NOT_ENOUGH: &str = "Not enough parameters: \"acme challenge_ready <certfile> domain <domain>\"";
 
-/// An edit of the file that the first argument names.
+/// Builds an edit of the file named by the first argument, or fails with `missing`.
 fn named(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {
     match call.arg(0) {
         "" => Outcome::Error(missing.into()),
@@ -249,7 +250,7 @@ fn named(call: &Call<'_>, missing: &str, of: fn(String) -> Edit) -> Outcome {
     }
 }
 
-/// Has an edit made that is sure to say what it says now.
+/// Dry-runs an edit to obtain its message or error, then returns it as a change to apply.
 fn edit(call: &Call<'_>, edit: Edit) -> Outcome {
     match call.plan.store.edit(&edit, false) {
         Ok(text) => Outcome::Said(Change::Tls(edit), text),

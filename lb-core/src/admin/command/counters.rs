@@ -1,4 +1,4 @@
-//! `clear counters`.
+//! The `clear counters` command.
 
 use super::server::named;
 use super::{Call, Change, Command, Level, Outcome};
@@ -17,7 +17,7 @@ fn clear(call: &Call<'_>) -> Result<Outcome, String> {
         return Err("Permission denied".into());
     }
     if word == "server" {
-        // The names stand behind the word.
+        // `<backend>/<server>` follows the `server` keyword.
         let args = call.args.get(1..).unwrap_or_default();
         let (backend, server, _) = named(&Call { args, ..*call })?;
         return Ok(Outcome::Change(Change::ClearServer { backend, server }));

@@ -1,9 +1,9 @@
-//! `debug dev log`: a message of the operator's own in the logs.
+//! The `debug dev log` command, which writes an arbitrary message to the global logs.
 
 use super::{Call, Command, Outcome};
 use crate::log::of_process;
 
-/// Syslog's level of the message.
+/// Syslog severity of the message.
 const INFO: u8 = 6;
 
 pub(super) const LOG: Command = Command::admin(

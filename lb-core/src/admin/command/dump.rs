@@ -1,4 +1,4 @@
-//! `dump stats-file`.
+//! The `dump stats-file` command.
 
 use super::{Command, Outcome};
 use crate::stats::file;

@@ -1,4 +1,4 @@
-//! `add server`, `del server`.
+//! The `add server` and `del server` commands.
 
 use super::{Call, Change, Command, Level, Outcome};
 use crate::admin::change::backend;
@@ -19,7 +19,7 @@ pub(super) const DELETE: Command = Command {
     run: |call| delete(call).into(),
 };
 
-/// The backend's and the server's name.
+/// Parses the `<backend>/<server>` argument and checks that the backend exists.
 fn names(call: &Call<'_>) -> Result<(String, String), String> {
     let (proxy, server) = call.arg(0).split_once('/').ok_or("Require 'backend/server'.")?;
     backend(call.plan, proxy)?;

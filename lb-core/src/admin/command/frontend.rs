@@ -1,4 +1,4 @@
-//! `disable frontend`, `enable frontend`, `shutdown frontend`.
+//! The `disable frontend`, `enable frontend` and `shutdown frontend` commands.
 
 use super::{Call, Change, Command, Outcome};
 use crate::permit::Entrance;
@@ -55,12 +55,13 @@ fn turn(
         || call.plan.config.proxies.iter().any(|proxy| proxy.kind.is_frontend() && proxy.name == name);
     let now = match found {
         Some(frontend) => frontend.gate.get(),
-        // Frontends that the file disables were never opened.
+        // A frontend disabled in the configuration was never started.
         None if disabled() => Entrance::Shut,
         None => return Err("No such frontend.".into()),
     };
     match forbidden(now) {
-        // Tools say the same to each node of a cluster.
+        // In a cluster a repeated change is not an error: tools often send the same command to
+        // every node.
         Some(reason) if !call.shared || now == Entrance::Shut => Err(reason.into()),
         _ => Ok(Outcome::Change(Change::Frontend { frontend: name.to_owned(), entrance })),
     }

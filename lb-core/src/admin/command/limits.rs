@@ -1,4 +1,4 @@
-//! `set maxconn frontend`, `set maxconn global`, `set rate-limit`.
+//! The `set maxconn frontend`, `set maxconn global` and `set rate-limit` commands.
 
 use super::{Call, Change, Command, Level, Outcome};
 
@@ -68,9 +68,9 @@ fn global(call: &Call<'_>) -> Outcome {
     let hard = call.context.process.hard_maxconn.load(std::sync::atomic::Ordering::Relaxed);
     match call.arg(0).parse() {
         Err(_) => Outcome::Error("Expects an integer value.".into()),
-        // The process has no more descriptors than it asked for at its start.
+        // The file descriptor limit was sized for the `maxconn` in effect at startup.
         Ok(maxconn) if maxconn > hard => Outcome::Error("Value out of range.".into()),
-        // 0 goes back to what it was at the start.
+        // 0 restores the startup value.
         Ok(0) => Outcome::Change(Change::GlobalMaxconn { maxconn: hard }),
         Ok(maxconn) => Outcome::Change(Change::GlobalMaxconn { maxconn }),
     }

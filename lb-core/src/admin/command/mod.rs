@@ -1,4 +1,4 @@
-//! The table of commands.
+//! The table of runtime API commands.
 
 mod absent;
 mod backend;
@@ -34,22 +34,22 @@ use std::future::Future;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// A command: its words, its line in `help`, and what it does.
+/// A runtime API command: its name, help text and handler.
 pub(super) struct Command {
-    /// The words that name it.
+    /// The keywords that form the command name.
     pub(super) words: &'static [&'static str],
-    /// How to call it.
+    /// The syntax shown by `help`.
     pub(super) usage: &'static str,
-    /// What it does, in `help`.
+    /// The one-line description shown by `help`.
     pub(super) doc: &'static str,
-    /// The level that a session needs for it.
+    /// The minimum privilege level required to run the command.
     pub(super) level: Level,
-    /// Does it.
+    /// The handler that executes the command.
     pub(super) run: fn(&Call<'_>) -> Outcome,
 }
 
 impl Command {
-    /// One that changes something, for administrators.
+    /// Defines a command that modifies state and requires level `admin`.
     const fn admin(
         words: &'static [&'static str],
         usage: &'static str,
@@ -59,7 +59,7 @@ impl Command {
         Self { words, usage, doc, level: Level::Admin, run }
     }
 
-    /// A command that shows what level `user` may not see.
+    /// Defines a command that requires level `operator` because its output is sensitive.
     const fn operator(
         words: &'static [&'static str],
         usage: &'static str,
@@ -69,7 +69,7 @@ impl Command {
         Self { words, usage, doc, level: Level::Operator, run }
     }
 
-    /// One that only looks.
+    /// Defines a read-only command available at level `user`.
     const fn user(
         words: &'static [&'static str],
         usage: &'static str,
@@ -80,29 +80,30 @@ impl Command {
     }
 }
 
-/// A call of a command.
+/// One invocation of a command.
 pub(super) struct Call<'a> {
-    /// What there is.
+    /// The state shared by all runtime API sessions.
     pub(super) context: &'a Context,
-    /// The plan as the command began.
+    /// The plan that was active when the command started.
     pub(super) plan: &'a Plan,
-    /// The session's level.
+    /// The session's privilege level.
     pub(super) level: Level,
-    /// What it changes holds on all nodes of a cluster, and may have been changed by another.
+    /// Whether changes apply cluster-wide, in which case another node may already have made the
+    /// same change.
     pub(super) shared: bool,
-    /// Words after those that name the command.
+    /// The arguments after the command name.
     pub(super) args: &'a [String],
-    /// Lines that came with the command (`<<`).
+    /// The payload that followed the command (`<<`), if any.
     pub(super) payload: Option<&'a str>,
 }
 
 impl Call<'_> {
-    /// An argument; empty when it is missing.
+    /// Returns the argument at `index`, or an empty string if it is missing.
     pub(super) fn arg(&self, index: usize) -> &str {
         self.args.get(index).map_or("", String::as_str)
     }
 
-    /// The number of the proxy of that name.
+    /// Returns the numeric ID of the proxy called `name`.
     pub(super) fn proxy_id(&self, name: &str) -> Option<u32> {
         let frontend = self.plan.frontends.iter().find(|frontend| frontend.name == name);
         let backend = || self.plan.backends.find(name).map(|backend| backend.id);
@@ -110,32 +111,32 @@ impl Call<'_> {
     }
 }
 
-/// A text that is not there yet.
+/// A future that yields a command's output or error message.
 pub(super) type Later<T = String> = Pin<Box<dyn Future<Output = Result<T, String>> + Send>>;
 
-/// What a command comes to.
+/// The result of running a command.
 pub(super) enum Outcome {
-    /// A dump, printed as it is.
+    /// Output that is printed verbatim.
     Dump(String),
     /// A dump of unbounded size, generated while it is sent.
     Pieces(Box<dyn Pieces>),
     /// [`Self::Pieces`] whose data must be gathered first, or the reason why that failed.
     PiecesLater(Later<Box<dyn Pieces>>),
-    /// A message, which `set severity-output` may mark.
+    /// An informational message, prefixed according to `set severity-output`.
     Info(String),
-    /// Why it failed.
+    /// An error message.
     Error(String),
-    /// Something to be changed.
+    /// A change to propose, with no output on success.
     Change(Change),
-    /// Something to be changed, and what is said once it is.
+    /// A change to propose, and the message to print once it is applied.
     Said(Change, String),
-    /// A dump, or why it failed, that takes time to make.
+    /// Verbatim output, or an error, that is produced asynchronously.
     Later(Later),
-    /// A message, or why it failed, after a while.
+    /// An informational message, or an error, that is produced asynchronously.
     SaidLater(Later),
-    /// Messages of a ring, until the client says something.
+    /// A subscription that streams a ring's messages until the client sends input.
     Watch(Watch),
-    /// Something about the session.
+    /// An action on the session itself.
     Session(Action),
 }
 
@@ -145,32 +146,32 @@ impl From<Result<Outcome, String>> for Outcome {
     }
 }
 
-/// What a command does to its session.
+/// An action that a command performs on its own session.
 pub(super) enum Action {
-    /// Gives up rights.
+    /// Lowers the session's privilege level.
     Lower(Level),
-    /// `prompt` and its words.
+    /// Changes the interactive mode according to the arguments of `prompt`.
     Prompt(Vec<String>),
-    /// Ends it.
+    /// Ends the session.
     Quit,
-    /// How long it may be idle.
+    /// Sets the session's idle timeout.
     Timeout(Duration),
-    /// How messages are marked.
+    /// Sets how messages are prefixed with their severity.
     Severity(Severity),
-    /// Whether commands are taken that others would not miss; none: says whether they are.
+    /// Turns experimental or expert mode on or off. `None` reports the current setting.
     Trust(Trust, Option<bool>),
 }
 
-/// Kinds of commands that a session takes only when it was told to.
+/// A session mode that must be enabled to unlock a class of commands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trust {
-    /// `experimental-mode`.
+    /// The mode enabled by `experimental-mode on`.
     Experimental,
-    /// `expert-mode`.
+    /// The mode enabled by `expert-mode on`.
     Expert,
 }
 
-/// How messages are marked (`set severity-output`).
+/// The format of the severity prefix on messages (`set severity-output`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Severity {
     #[default]
@@ -179,7 +180,7 @@ pub(super) enum Severity {
     Word,
 }
 
-/// All commands, in the order of `help`: by name, those about the session last.
+/// All listed commands in `help` order: sorted by name, with the session commands last.
 pub(super) static COMMANDS: &[Command] = &[
     certificate::ABORT_AUTHORITIES,
     certificate::ABORT,
@@ -297,16 +298,16 @@ pub(super) static COMMANDS: &[Command] = &[
     session::QUIT,
 ];
 
-/// Commands that no list shows, as in HAProxy.
+/// Commands that `help` omits, as in HAProxy.
 static UNLISTED: &[Command] = &[session::EXPERIMENTAL, session::EXPERT];
 
-/// Commands for sessions in `experimental-mode`.
+/// Commands that require `experimental-mode`.
 static EXPERIMENTAL: &[Command] = &[variable::SET];
 
-/// How many of them, at the end, are shown with every list of commands.
+/// Number of trailing entries of `COMMANDS` that appear in every command list.
 pub(super) const ALWAYS_SHOWN: usize = 3;
 
-/// The command that words name.
+/// Finds the command whose name is a prefix of `words`.
 pub(super) fn find(words: &[String]) -> Option<&'static Command> {
     COMMANDS
         .iter()
@@ -317,15 +318,15 @@ pub(super) fn find(words: &[String]) -> Option<&'static Command> {
         .find(|command| is_named(command.words, words))
 }
 
-/// Commands for sessions in `expert-mode`, which no list shows.
+/// Commands that require `expert-mode`. `help` omits them.
 static EXPERT: &[Command] = &[debug::LOG];
 
-/// True for words that name a command for sessions in `expert-mode`.
+/// Returns true if the command requires `expert-mode`.
 pub(super) fn is_for_experts(words: &[String]) -> bool {
     EXPERT.iter().any(|command| is_named(command.words, words))
 }
 
-/// True for words that name a command for sessions in `experimental-mode`.
+/// Returns true if the command requires `experimental-mode`.
 pub(super) fn is_experimental(words: &[String]) -> bool {
     EXPERIMENTAL.iter().any(|command| is_named(command.words, words))
 }

@@ -1,4 +1,4 @@
-//! Commands about maps and the patterns of ACLs.
+//! Commands for maps and ACL pattern lists.
 
 use super::super::change::{PatternEdit, find_list};
 use super::{Call, Change, Command, Outcome};
@@ -6,7 +6,7 @@ use crate::acl::Reference;
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// Maps or ACLs.
+/// Whether a command operates on a map or an ACL.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
     Map,
@@ -108,11 +108,11 @@ pub(super) const SHOW_MAP: Command = Command::operator(
 
 type Answer = Result<Outcome, String>;
 
-/// The version that the first argument names, and the arguments after it.
+/// Splits an optional leading `@<version>` from the remaining arguments.
 fn version<'a>(call: &'a Call<'_>) -> (Option<u32>, &'a [String]) {
     match call.args.split_first() {
         Some((first, rest)) if first.starts_with('@') => {
-            // What is no number counts as far as it is one, as in C.
+            // Like C's `atoi`, parse the leading digits and ignore the rest.
             let digits: String = first.chars().skip(1).take_while(char::is_ascii_digit).collect();
             (Some(digits.parse().unwrap_or(0)), rest)
         }
@@ -125,7 +125,7 @@ fn list<'a>(call: &'a Call<'_>, kind: Kind, name: Option<&String>) -> Result<&'a
     find_list(call.plan, name).ok().filter(|reference| kind.has(reference)).ok_or_else(|| kind.unknown())
 }
 
-/// An edit of the list, named so that every node of a cluster finds it.
+/// Wraps an edit in a change that names the list in a way that every cluster node can resolve.
 fn edit(reference: &Reference, edit: PatternEdit) -> Change {
     Change::Patterns { list: reference.name(), edit }
 }
@@ -143,7 +143,7 @@ fn show(call: &Call<'_>, kind: Kind) -> Answer {
     let reference = std::sync::Arc::clone(list(call, kind, args.first())?);
     let version = version.unwrap_or_else(|| reference.versions().current());
     let mut first = 0;
-    // Each batch takes the lock anew, so a list of any size is printed in constant memory.
+    // Each batch reacquires the lock, so a list of any size is printed in constant memory.
     let batches = std::iter::from_fn(move || {
         let mut batch = String::new();
         for entry in reference.versions().starting_at(version, first).take(256) {
@@ -202,7 +202,7 @@ fn add(call: &Call<'_>, kind: Kind) -> Answer {
     Ok(Outcome::Change(edit(reference, PatternEdit::Add { version, entries })))
 }
 
-/// A payload's lines: patterns, or keys with values.
+/// Parses a payload with one ACL pattern, or one map key and value, per line.
 fn payload_entries(payload: &str, kind: Kind) -> Result<Vec<(String, Option<String>)>, String> {
     let mut entries = Vec::new();
     for line in payload.lines() {
@@ -241,7 +241,7 @@ fn delete(call: &Call<'_>, kind: Kind) -> Answer {
         let name = if kind == Kind::Map { "map" } else { "ACL" };
         return Err(format!("This command expects two parameters: {name} identifier and key."));
     }
-    // HAProxy speaks of maps here for both.
+    // HAProxy prints the map error for ACLs too.
     let reference = list(call, kind, call.args.first()).map_err(|_| Kind::Map.unknown())?;
     Ok(Outcome::Change(edit(reference, PatternEdit::Delete { key: call.arg(1).to_owned() })))
 }
@@ -266,7 +266,8 @@ fn commit(call: &Call<'_>, kind: Kind) -> Answer {
     let (Some(version), args) = version(call) else { return Err("Missing version number.".into()) };
     let reference = list(call, kind, args.first())?;
     let versions = reference.versions();
-    // Where another node has committed it, this one says it again.
+    // In a cluster, committing the current version again succeeds: another node may have committed
+    // it first.
     let repeated = call.shared && version == versions.current() && version != 0;
     if !repeated && (version <= versions.current() || version > versions.next()) {
         return Err("Version number out of range.".into());

@@ -1,4 +1,4 @@
-//! `enable health`, `disable agent` and the like.
+//! Commands that enable and disable health checks and agent checks.
 
 use super::{Call, Change, Command, Outcome, server};
 

@@ -1,4 +1,5 @@
-//! `publish backend`, `unpublish backend`: whether rules may choose it. Its health checks go on.
+//! The `publish backend` and `unpublish backend` commands, which control whether rules may select a
+//! backend. Health checks continue in either state.
 
 use super::{Call, Change, Command, Outcome};
 use crate::admin::change::backend;

@@ -1,4 +1,4 @@
-//! Commands about one server: weight, state, maxconn.
+//! Commands that read or change one server's weight, state, address and `maxconn`.
 
 use super::super::change::find;
 use super::{Call, Change, Command, Level, Outcome, target};
@@ -55,7 +55,7 @@ pub(super) const SET: Command = Command {
     run: |call| set(call).into(),
 };
 
-/// The server that the first argument names, and its names.
+/// Resolves the `<backend>/<server>` argument to the backend name, server name and server.
 pub(super) fn named(call: &Call<'_>) -> Result<(String, String, Arc<Server>), String> {
     let named = call.arg(0).split_once('/').filter(|(_, server)| !server.is_empty());
     let (backend, server) = named.ok_or("Require 'backend/server'.")?;
@@ -164,7 +164,7 @@ fn set(call: &Call<'_>) -> Result<Outcome, String> {
     }
 }
 
-/// `addr IP [port PORT]`, with what HAProxy says about what changes.
+/// Handles `addr <ip> [port <port>]`, reporting the change in HAProxy's wording.
 fn set_addr(call: &Call<'_>, backend: String, server: String, found: &Server) -> Result<Outcome, String> {
     let text = call.arg(2);
     if text.is_empty() {
@@ -203,7 +203,7 @@ fn port(text: &str) -> Result<u16, String> {
     u16::try_from(number).map_err(|_| format!("invalid port '{text}'"))
 }
 
-/// `fqdn NAME`, which the server's address is of from now on, whatever it was of.
+/// Handles `fqdn <name>`, which replaces any hostname from which the address was resolved.
 fn set_fqdn(call: &Call<'_>, backend: String, server: String, found: &Server) -> Result<Outcome, String> {
     let name = call.arg(2);
     if name.is_empty() {

@@ -1,4 +1,5 @@
-//! Commands about the session itself: levels, prompt, timeout, marks, help, end.
+//! Commands that act on the session itself: privilege level, prompt, timeout, severity prefixes,
+//! `help` and `quit`.
 
 use super::super::suggest;
 use super::{Action, Call, Command, Level, Outcome, Severity, Trust};
@@ -76,7 +77,7 @@ pub(super) const EXPERT: Command = Command {
     run: |call| Outcome::Session(Action::Trust(Trust::Expert, trusted(call))),
 };
 
-/// What a switch is set to; none: it is only asked for.
+/// Parses the `on` or `off` argument. Returns `None` if it is absent, which queries the setting.
 fn trusted(call: &Call<'_>) -> Option<bool> {
     call.args.first().map(|word| word == "on")
 }
@@ -114,7 +115,8 @@ fn timeout(call: &Call<'_>) -> Outcome {
     }
 }
 
-/// A time with its unit; without one, so many milliseconds each. At least a millisecond (manual 2.5 "Time format").
+/// Parses a duration of at least 1 ms (manual 2.5 "Time format"). A number without a unit is
+/// multiplied by `unit_millis`.
 pub(super) fn delay_in(word: &str, unit_millis: u64) -> Option<Duration> {
     let unit = word.find(|c: char| !c.is_ascii_digit()).unwrap_or(word.len());
     let (number, unit) = word.split_at(unit);

@@ -1,8 +1,9 @@
-//! Which commands concern what the nodes of a cluster have alike.
+//! Identifies the commands that read or modify replicated cluster state.
 
 use super::super::is_named;
 
-/// Commands that change what nodes share, or look at it: first the node hears what others were told.
+/// Commands that read or modify replicated state. The node catches up with the cluster before
+/// running them.
 const SHARED: &[&[&str]] = &[
     &["add"],
     &["clear", "acl"],
@@ -29,15 +30,16 @@ const SHARED: &[&[&str]] = &[
     &["wait"],
 ];
 
-/// Their answers are for people, or have lines that programs pass over.
+/// Commands whose output can carry a staleness warning, because it is meant for people or its
+/// parsers skip comment lines.
 const TELLING: &[&[&str]] = &[&["get"], &["show", "acl"], &["show", "backend"], &["show", "map"]];
 
-/// True for such a command.
+/// Returns true if the command reads or modifies replicated state.
 pub(in super::super) fn is_shared(said: &[String]) -> bool {
     SHARED.iter().any(|words| is_named(words, said))
 }
 
-/// True when its answer may say that it is not up to date.
+/// Returns true if a staleness warning may be appended to the command's output.
 pub(in super::super) fn says_when_stale(said: &[String]) -> bool {
     TELLING.iter().any(|words| is_named(words, said))
 }

@@ -1,4 +1,5 @@
-//! `shutdown session`, `shutdown sessions server`. They end what this node carries, which is no change of its state.
+//! The `shutdown session` and `shutdown sessions server` commands. They terminate sessions on this
+//! node only and are not state changes.
 
 use super::server::named;
 use super::show::sess::id;

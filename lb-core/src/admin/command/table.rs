@@ -1,4 +1,4 @@
-//! Commands about stick tables.
+//! Commands for stick tables.
 
 use super::{Call, Command, Level, Outcome};
 use crate::service::{PIECE, Pieces};
@@ -31,10 +31,10 @@ pub(super) const SET: Command = Command::admin(
 
 type Answer = Result<Outcome, String>;
 
-/// Most filters of a command, as in HAProxy.
+/// Maximum number of filters per command, as in HAProxy.
 const FILTERS: usize = 4;
 
-/// What becomes of the entries that a command means.
+/// The operation to perform on the selected entries.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Act {
     Show,
@@ -43,7 +43,7 @@ enum Act {
 }
 
 impl Act {
-    /// What is said of words that make no sense.
+    /// Returns the error message for invalid arguments.
     fn usage(self) -> String {
         match self {
             Self::Show => {
@@ -68,9 +68,10 @@ impl Act {
     }
 }
 
-/// `data.TYPE OPERATOR VALUE`.
+/// A filter of the form `data.<type> <operator> <value>`.
 struct Filter {
-    /// None: an element that the table's arrays do not have, and that nothing is true of.
+    /// The cell to compare. `None` if the array index is out of range, in which case nothing
+    /// matches.
     cell: Option<Cell>,
     data: Data,
     holds: fn(Ordering) -> bool,
@@ -84,12 +85,12 @@ impl Filter {
     }
 }
 
-/// A value as HAProxy compares and prints it.
+/// Returns a stored value in the form in which HAProxy compares and prints it.
 fn value(table: &Table, entry: &Entry, data: Data, cell: Cell) -> i64 {
     let value = table.value(entry, cell).cast_signed();
     match data {
         Data::ServerId => i64::from(value as i32),
-        // A server's key is no number.
+        // `server_key` is not numeric.
         Data::ServerKey => 0,
         _ => value,
     }
@@ -101,7 +102,7 @@ fn run(call: &Call<'_>, act: Act) -> Answer {
         if act != Act::Show {
             return Err(act.usage());
         }
-        // The last one of the file comes first.
+        // List tables in reverse configuration order.
         call.plan.tables.all().iter().rev().for_each(|table| title(table, &mut out));
         return Ok(Outcome::Dump(out));
     }
@@ -145,7 +146,7 @@ fn run(call: &Call<'_>, act: Act) -> Answer {
     }
 }
 
-/// Shows, clears or sets the entry that a command has named, if there is one.
+/// Shows, clears or updates a single entry, if it exists.
 fn one(call: &Call<'_>, act: Act, table: &Table, entry: Option<Arc<Entry>>) -> Answer {
     if call.level < Level::Operator {
         return Err("Permission denied".to_owned());
@@ -162,7 +163,7 @@ fn one(call: &Call<'_>, act: Act, table: &Table, entry: Option<Arc<Entry>>) -> A
         }
         Act::Clear => {}
         Act::Set => {
-            // What comes before a mistake is set.
+            // Values that precede an invalid argument remain set.
             let result = set(call, table, &entry);
             table.touch(&entry);
             result?;
@@ -171,7 +172,7 @@ fn one(call: &Call<'_>, act: Act, table: &Table, entry: Option<Arc<Entry>>) -> A
     Ok(Outcome::Dump(out))
 }
 
-/// Shows or clears the entries that all filters admit.
+/// Shows or clears the entries that match all filters.
 fn many(call: &Call<'_>, act: Act, table: &Arc<Table>, filters: Vec<Filter>) -> Outcome {
     let mut out = String::new();
     if act == Act::Show {
@@ -260,7 +261,7 @@ fn filters(call: &Call<'_>, table: &Table) -> Result<Vec<Filter>, String> {
     for words in words.chunks(3).take(FILTERS) {
         let wrong = |text: &str| format!("Filter entry #{}: {text}", filters.len() + 1);
         let word = |index: usize| words.get(index).map_or("", String::as_str);
-        // HAProxy looks at what follows the first five letters.
+        // HAProxy skips the first five characters without checking that they are `data.`.
         let name = word(0).get(5..).unwrap_or_default();
         let (data, cell) = cell(table, name).map_err(wrong)?;
         let holds: fn(Ordering) -> bool = match word(1) {
@@ -287,7 +288,7 @@ fn filters(call: &Call<'_>, table: &Table) -> Result<Vec<Filter>, String> {
     Ok(filters)
 }
 
-/// A number as commands have it: a minus alone is 0.
+/// Parses an integer argument. A lone `-` counts as 0.
 fn number(word: &str) -> Option<i64> {
     match word {
         "-" => Some(0),
@@ -296,7 +297,8 @@ fn number(word: &str) -> Option<i64> {
     }
 }
 
-/// What `TYPE` or `TYPE[INDEX]` names, and its place; no place: an array has fewer elements.
+/// Resolves `<type>` or `<type>[<index>]` to a data type and its cell. The cell is `None` if the
+/// index is out of range.
 fn cell(table: &Table, word: &str) -> Result<(Data, Option<Cell>), &'static str> {
     let element = || {
         let (name, index) = word.strip_suffix(']')?.split_once('[')?;
@@ -342,7 +344,7 @@ fn field(table: &Table, entry: &Entry, column: &Column, index: u32, out: &mut St
     };
 }
 
-/// Sets what the words behind the key say, one after the other.
+/// Applies the `data.<type> <value>` pairs that follow the key, in order.
 fn set(call: &Call<'_>, table: &Table, entry: &Entry) -> Result<(), &'static str> {
     for words in call.args.get(3..).unwrap_or_default().chunks(2) {
         let word = |index: usize| words.get(index).map_or("", String::as_str);

@@ -1,4 +1,5 @@
-//! `set server BACKEND/SERVER` `check-addr`, `check-port`, `agent-addr`, `agent-port`, `agent-send`, `agent`.
+//! The `set server` subcommands for checks: `check-addr`, `check-port`, `agent-addr`, `agent-port`,
+//! `agent-send` and `agent`.
 
 use super::{Call, Change, Outcome};
 use crate::admin::change::Aim;
@@ -6,7 +7,7 @@ use crate::server::Server;
 use std::net::IpAddr;
 use std::sync::atomic::Ordering;
 
-/// Checks go elsewhere, or ask something else.
+/// Changes a check's destination or `agent-send` string, or forces the agent state.
 pub(super) fn set(
     call: &Call<'_>,
     backend: String,

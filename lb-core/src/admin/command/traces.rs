@@ -1,4 +1,4 @@
-//! `flt-otel`: filters that send traces.
+//! The `flt-otel status` command for OpenTelemetry filters.
 
 use super::{Call, Command, Outcome};
 use std::fmt::Write;
@@ -18,7 +18,7 @@ pub(super) const STATUS: Command = Command::user(
             tell(&frontend.name, &frontend.filters);
         }
         for backend in call.plan.backends.load().iter() {
-            // Those of a `listen` section are told of already.
+            // The filters of a `listen` section were already printed with its frontend.
             if !call.plan.frontends.iter().any(|frontend| frontend.id == backend.id) {
                 tell(&backend.name, &backend.filters);
             }

@@ -1,4 +1,4 @@
-//! `get var`, `set var`.
+//! The `get var` and `set var` commands.
 
 use super::{Call, Change, Command, Level, Outcome};
 use crate::compile;

@@ -1,4 +1,4 @@
-//! `wait`: for a time, or until a server or a backend may be deleted.
+//! The `wait` command, which waits for a delay or until a server or backend can be deleted.
 
 use super::server::named;
 use super::session::delay_in;
@@ -21,7 +21,7 @@ const HELP: &str = "Usage: wait {-h|<duration>} [condition [args...]]\n\
                     \x20 be-removable <bk>       : until the backend may be deleted, at most so long\n\
                     \x20 srv-removable <bk>/<srv> : until the server may be deleted, at most so long";
 
-/// How often a condition is looked at.
+/// Interval between checks of the wait condition.
 const PAUSE: Duration = Duration::from_millis(10);
 
 fn wait(call: &Call<'_>) -> Result<Outcome, String> {
@@ -41,7 +41,7 @@ fn wait(call: &Call<'_>) -> Result<Outcome, String> {
             if call.arg(2).is_empty() {
                 return Err("Missing server name (<backend>/<server>).".into());
             }
-            // The names stand behind the condition.
+            // `<backend>/<server>` follows the condition keyword.
             let args = call.args.get(2..).unwrap_or_default();
             let server = match named(&Call { args, ..*call }) {
                 Ok((_, _, server)) => server,
@@ -66,7 +66,7 @@ fn failed(why: &str) -> String {
     format!("Failed. {why}")
 }
 
-/// Waits until nothing is in the way that goes away by itself, at most so long.
+/// Polls a condition until it succeeds, fails permanently or `delay` expires.
 fn until(delay: Duration, look: impl Fn() -> Result<(), Obstacle> + Send + 'static) -> Outcome {
     Outcome::SaidLater(Box::pin(async move {
         let end = tokio::time::Instant::now() + delay;

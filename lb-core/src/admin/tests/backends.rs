@@ -1,4 +1,4 @@
-//! Backends that commands add and delete.
+//! Tests of `add backend` and `del backend`.
 
 use super::{ask_as, compiled};
 use crate::admin::Level;

@@ -1,4 +1,4 @@
-//! Commands about certificates.
+//! Tests of the certificate commands.
 
 use super::*;
 use crate::compile::compile;
@@ -32,7 +32,7 @@ fn files() -> std::path::PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("src/tls/testdata")
 }
 
-/// A command with the text of `{FILE}` in its place.
+/// Replaces each `{FILE}` placeholder in a command with that file's contents.
 fn filled(command: &str) -> String {
     let mut text = command.replace("\\n", "\n");
     while let Some((before, rest)) = text.split_once('{') {
@@ -43,7 +43,8 @@ fn filled(command: &str) -> String {
     text
 }
 
-/// A plan from a folder of its own, which is gone when it is there; and what was found.
+/// Compiles the test configuration in a temporary directory, then deletes it. Returns the plan, the
+/// directory's path and the diagnostics.
 fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     let folder = std::env::temp_dir().join(format!("lb-{name}-{}", std::process::id()));
     let dir = folder.to_str().unwrap();
@@ -53,7 +54,7 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     }
     std::fs::copy(files().join("old.pem"), folder.join("folder/x.pem")).unwrap();
     std::fs::write(folder.join("list"), LIST.replace("DIR", dir)).unwrap();
-    // The recording process had two lines before these.
+    // Add two lines so that line numbers match the configuration used for the recording.
     let text = format!("global\n\n{}", SECTIONS.replace("DIR", dir));
     let (config, _) = parse(&[Source::new("t.cfg", text)], &SystemWorld::default());
     let (plan, findings) = compile(&Arc::new(config), &options(None)).unwrap();
@@ -61,7 +62,7 @@ fn compiled(name: &str) -> (Arc<Plan>, String, Vec<Diagnostic>) {
     (Arc::new(plan), dir.to_owned(), findings)
 }
 
-/// Two nodes with the same files: what one is told, the other one hears of by copies.
+/// Edits made on one node reach a second node with the same files through replicated copies.
 #[test]
 fn copies_lead_to_what_commands_lead_to() {
     let ((one, dir, _), (other, _, _)) = (compiled("copies"), compiled("copies"));
@@ -99,12 +100,12 @@ fn copies_lead_to_what_commands_lead_to() {
     }
     assert_eq!(shown(&other), shown(&one));
     assert_ne!(shown(&other), before);
-    // A node whose own file says otherwise by now knows better.
+    // A copy based on an outdated file is ignored in favour of the node's own file.
     let older = FileCopy { base: 1, ..copies[0].clone() };
     assert_eq!(other.store.take(&older, false), Ok(false));
 }
 
-/// The recorded cases whose answers differ, each with both.
+/// Replays commands recorded from HAProxy and reports every response that differs.
 #[tokio::test]
 async fn answers_about_certificates_are_haproxys() {
     let (plan, dir, findings) = compiled("certificates");
@@ -119,7 +120,7 @@ async fn answers_about_certificates_are_haproxys() {
         let end = if command.contains("<<") { "\n\n" } else { "\n" };
         let input = filled(&command.replace("DIR", dir)) + end;
         let answer = ask_as(&context, Level::Admin, &input).await.replace(dir, "DIR");
-        // HAProxy puts a second space behind protocols.
+        // HAProxy prints two spaces after the ALPN protocol list.
         if answer.trim_end() != expected.replace("  ", " ").trim_end()
             && answer.trim_end() != expected.trim_end()
         {

@@ -1,10 +1,10 @@
-//! Servers that commands add and delete.
+//! Tests of `add server` and `del server`.
 
 use super::{ask_as, compiled};
 use crate::admin::Level;
 use crate::server::Operational;
 
-/// The connections end with it, as those of a server of the file do.
+/// `on-marked-down shutdown-sessions` works on an added server as on a configured one.
 #[tokio::test]
 async fn a_server_that_is_added_is_tied_as_its_line_says() {
     let context = compiled("backend b\n balance roundrobin\n server s 127.0.0.1:1\n");
@@ -18,7 +18,7 @@ async fn a_server_that_is_added_is_tied_as_its_line_says() {
     }
 }
 
-/// The checks begin with a PROXY header only if they are asked to.
+/// Checks of an added server send a PROXY header only with `check-send-proxy`.
 #[tokio::test]
 async fn checks_of_a_server_that_is_added_introduce_nobody() {
     let context = compiled("backend b\n balance roundrobin\n server s 127.0.0.1:1 send-proxy check\n");
@@ -92,7 +92,7 @@ async fn servers_come_and_go() {
     assert_eq!(names, ["s", "t", "m"]);
     let watch = backend.watches.load().iter().find(|watch| watch.server.name == "m").cloned().unwrap();
     assert_eq!((watch.port, watch.address.as_ref().unwrap().to_string()), (Some(88), "127.0.0.3:0".into()));
-    // Who followed is told no more.
+    // Tracking still works after one of the tracking servers was deleted.
     let leader = backend.servers.find("s").unwrap();
     leader.set_operational(Operational::Stopped);
     assert_eq!(backend.servers.find("t").unwrap().state(), Operational::Stopped);

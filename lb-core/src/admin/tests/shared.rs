@@ -1,4 +1,4 @@
-//! Sessions where another decides for several nodes.
+//! Tests of runtime API sessions on a cluster node.
 
 use super::super::authority::{Authority, By};
 use super::compiled;
@@ -9,7 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
-/// Makes changes as a node of a cluster does, and remembers who asked. `stale`: nobody vouches for what it knows.
+/// Mock authority that applies changes like a cluster node and records each proposal. With `stale`,
+/// catching up fails.
 #[derive(Default)]
 struct Cluster {
     stale: bool,

@@ -1,11 +1,12 @@
-//! States of a server after two administrative commands in a row, as recorded from HAProxy.
+//! Compares server states after each pair of administrative commands with those recorded from
+//! HAProxy.
 
 use super::{ask_as, compiled};
 use crate::admin::Level;
 use std::collections::HashMap;
 use std::fmt::Write;
 
-/// The kinds of servers in the table, as their lines have them.
+/// The server types in the recorded table, with their `server` line options.
 const KINDS: [(&str, &str); 5] = [
     ("plain", ""),
     ("check", "check inter 1h"),
@@ -20,7 +21,7 @@ fn split(line: &str) -> Vec<&str> {
     line.trim_start_matches("# ").split(", ").collect()
 }
 
-/// A command with the server's name where it belongs.
+/// Inserts the server name at the right position in a command.
 fn command(words: &str, name: &str) -> String {
     match words.strip_prefix("set server ") {
         Some(rest) => format!("set server {name} {rest}"),
@@ -33,7 +34,7 @@ async fn pairs_of_commands_end_as_in_haproxy() {
     let seconds = split(TABLE.lines().rfind(|line| line.starts_with('#')).unwrap());
     let rows: Vec<Vec<&str>> =
         TABLE.lines().filter(|line| !line.starts_with('#')).map(|line| line.split("; ").collect()).collect();
-    // A server for each pair.
+    // Each pair of commands gets its own server.
     let mut text = String::new();
     for (kind, words) in KINDS {
         let _ = writeln!(text, "backend {kind}\n balance roundrobin");

@@ -1,4 +1,4 @@
-//! Commands that come while a reload puts another plan in place.
+//! Tests of commands that arrive while a reload replaces the plan.
 
 use super::{ask_as, on};
 use crate::admin::Level;
@@ -32,7 +32,7 @@ fn a_command_between_succession_and_swap_is_not_lost() {
             let _ = told.send(());
             answer
         }));
-        // One that does not wait for its turn is made by now, on the plan that goes.
+        // A command that bypassed the lock would be applied to the old plan within this time.
         let _ = done.recv_timeout(Duration::from_millis(100));
     });
     assert_eq!(asking.map(|asking| asking.join().unwrap()).as_deref(), Some("\n"));

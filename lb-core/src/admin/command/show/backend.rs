@@ -1,4 +1,4 @@
-//! `show backend`.
+//! The `show backend` command.
 
 use super::{Call, Command, Level, Outcome};
 

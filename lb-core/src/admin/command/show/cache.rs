@@ -1,4 +1,4 @@
-//! `show cache`.
+//! The `show cache` command.
 
 use super::super::{Call, Command, Outcome};
 use crate::cache::Cache;

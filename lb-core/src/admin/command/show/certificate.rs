@@ -1,4 +1,4 @@
-//! `show ssl ...`: what TLS has read of files.
+//! The `show ssl` and `show tls-keys` commands, which display the loaded TLS files.
 
 use super::{Call, Command, Level, Outcome};
 use crate::tls::{Kind, response_text};
@@ -81,7 +81,8 @@ pub(in super::super) const TICKETS: Command = Command::user(
     "show tls keys references or dump tls ticket keys when id specified",
     |call| match call.arg(0) {
         "" => Outcome::Dump(call.plan.store.show_ticket_files()),
-        // HAProxy shows them to everybody: who has them reads what clients said.
+        // HAProxy shows ticket keys at any level. lb requires `admin` because they can decrypt
+        // client traffic.
         _ if call.level < Level::Admin => Outcome::Error("Permission denied".into()),
         name => found(
             call.plan.store.show_ticket_keys(name),
@@ -109,9 +110,9 @@ fn vouched(call: &Call<'_>) -> Outcome {
     })
 }
 
-/// What an OCSP response says; nothing where there is none.
+/// Formats an OCSP response as text. Returns an empty string if there is no response.
 fn told(response: &[u8]) -> String {
-    // An empty line would end the answer.
+    // An empty line would terminate the command's output.
     response_text(response).unwrap_or_default().replace("\n\n", "\n \n")
 }
 
@@ -138,7 +139,7 @@ fn names(call: &Call<'_>) -> Result<Outcome, &'static str> {
     Ok(Outcome::Dump(call.plan.store.show_names_of_hosts(frontend, only_old.then_some(offset))))
 }
 
-/// A time such as `30d`; a number alone counts seconds.
+/// Parses a duration such as `30d` into seconds. The default unit is seconds.
 fn seconds(text: &str) -> Option<i64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len()));
     let unit = match unit {

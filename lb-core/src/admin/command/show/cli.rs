@@ -1,4 +1,4 @@
-//! `show cli level`, `show cli sockets`.
+//! The `show cli level` and `show cli sockets` commands.
 
 use super::{Call, Command, Level, Outcome};
 

@@ -1,4 +1,4 @@
-//! `show defaults`.
+//! The `show defaults` command.
 
 use super::{Call, Command, Level, Outcome};
 
@@ -10,7 +10,7 @@ pub(in super::super) const DEFAULTS: Command = Command {
     run: defaults,
 };
 
-/// The `defaults` sections that have a name: no backend can be made of another.
+/// Lists the named `defaults` sections, which are the only ones that `add backend` can use.
 fn defaults(call: &Call<'_>) -> Outcome {
     let names = call.plan.config.defaults.iter().map(|known| format!("{}\n", known.name));
     Outcome::Dump(format!("# name\n{}", names.collect::<String>()))

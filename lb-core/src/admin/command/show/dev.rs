@@ -1,4 +1,4 @@
-//! `show dev`, `show libs`, `show tasks`, `show schema json`: for those who look into the program.
+//! Commands for developers: `show dev`, `show libs`, `show tasks` and `show schema json`.
 
 use super::{Call, Command, Level, Outcome};
 use crate::pulse::{Pulse, pulse};
@@ -62,7 +62,7 @@ fn dev(call: &Call<'_>) -> Outcome {
     ))
 }
 
-/// Where the system says what the calling process has mapped.
+/// The procfs file that lists this process's memory mappings.
 const MAPS: &str = "/proc/self/maps";
 
 fn libs() -> Result<Outcome, String> {
@@ -70,7 +70,8 @@ fn libs() -> Result<Outcome, String> {
     Ok(Outcome::Dump(libraries(&maps)))
 }
 
-/// Files with code: from the first of their mappings to the last, which stand side by side.
+/// Lists the mapped files that contain executable code, merging each file's adjacent mappings into
+/// one range.
 fn libraries(maps: &str) -> String {
     let mut files: Vec<(&str, u64, u64, bool)> = Vec::new();
     for line in maps.lines() {

@@ -1,4 +1,4 @@
-//! `show env`.
+//! The `show env` command.
 
 use super::{Call, Command, Level, Outcome};
 

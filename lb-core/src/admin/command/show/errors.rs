@@ -1,4 +1,4 @@
-//! `show errors`: the last message of each proxy that could not be read.
+//! The `show errors` command, which dumps each proxy's last unparsable request or response.
 
 use super::{Call, Command, Level, Outcome};
 use crate::log::date::stamp_millis;
@@ -16,7 +16,7 @@ pub(in super::super) const ERRORS: Command = Command {
     run: |call| errors(call).into(),
 };
 
-/// Columns of a line's text.
+/// Maximum number of data characters per line of the dump.
 const WIDTH: usize = 70;
 
 fn errors(call: &Call<'_>) -> Result<Outcome, String> {
@@ -80,7 +80,7 @@ fn describe(id: u32, response: bool, name: &str, capture: &Capture, out: &mut St
     dump(&capture.bytes, out);
 }
 
-/// Bytes line by line, each with its offset; what no terminal shows as it is, escaped.
+/// Dumps bytes line by line with their offsets, escaping non-printable characters.
 fn dump(bytes: &[u8], out: &mut String) {
     let mut at = 0;
     let mut goes_on = false;
@@ -121,7 +121,7 @@ fn escaped(byte: u8) -> String {
 mod tests {
     use super::*;
 
-    /// Read off haproxy 2.6.12.
+    /// Expected output was recorded from HAProxy 2.6.12.
     #[test]
     fn bytes_are_shown_as_haproxy_shows_them() {
         let bytes = [

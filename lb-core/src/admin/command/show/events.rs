@@ -1,4 +1,4 @@
-//! `show events`: where messages go, and what rings keep of them.
+//! The `show events` command, which lists log sinks and dumps ring buffers.
 
 use super::{Call, Command, Level, Outcome};
 use crate::log::Ring;
@@ -13,17 +13,17 @@ pub(in super::super) const EVENTS: Command = Command {
     run: events,
 };
 
-/// Messages of a ring for a session: those from a place on, and then those that come.
+/// A session's subscription to a ring: the messages from a given position, followed by new ones.
 #[derive(Debug)]
 pub(in crate::admin) struct Watch {
     pub(in crate::admin) ring: Arc<Ring>,
     pub(in crate::admin) place: u64,
-    /// Messages end with a zero byte, not with their line.
+    /// Whether messages end with a NUL byte instead of a newline (`-0`).
     pub(in crate::admin) zero: bool,
 }
 
 impl Watch {
-    /// The next messages, as they are sent.
+    /// Waits for new messages and returns them formatted for output.
     pub(in crate::admin) async fn next(&mut self) -> Vec<u8> {
         self.ring.arrival(self.place).await;
         let (messages, end) = read(&self.ring, self.place, self.zero);
@@ -32,7 +32,7 @@ impl Watch {
     }
 }
 
-/// Targets that keep nothing.
+/// Sinks that do not buffer messages.
 const STREAMS: [(&str, &str); 2] =
     [("stdout", "standard output (fd#1)"), ("stderr", "standard output (fd#2)")];
 
@@ -60,7 +60,7 @@ fn events(call: &Call<'_>) -> Outcome {
     Outcome::Dump(String::from_utf8_lossy(&read(&ring, place, zero).0).into_owned())
 }
 
-/// Messages from a place on, and the place behind them.
+/// Returns the ring's messages from the given position on, and the position after the last one.
 fn read(ring: &Ring, place: u64, zero: bool) -> (Vec<u8>, u64) {
     if zero { ring.messages(place) } else { ring.from(place) }
 }
@@ -73,7 +73,7 @@ fn sinks(rings: &[Arc<Ring>]) -> String {
         let _ = writeln!(out, "    {name:<10} : type=fd, 0 dropped, {description}");
     }
     for ring in rings {
-        // The oldest make place: none is dropped.
+        // The oldest messages are overwritten, so the drop count is always 0.
         let _ = writeln!(out, "    {:<10} : type=buffer, 0 dropped, {}", ring.name, ring.description);
     }
     out

@@ -1,4 +1,4 @@
-//! `show fd`: what the process has open, as the system tells it.
+//! The `show fd` command, which lists the open file descriptors from procfs.
 
 use super::{Call, Command, Level, Outcome};
 use crate::sys;
@@ -14,7 +14,7 @@ pub(in super::super) const FD: Command = Command {
     run: |call| fd(call).into(),
 };
 
-/// Where the system lists what the calling process has open.
+/// The procfs directory that lists this process's open file descriptors.
 const OPEN: &str = "/proc/self/fd";
 
 fn fd(call: &Call<'_>) -> Result<Outcome, String> {
@@ -29,7 +29,8 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
     numbers.sort_unstable();
     let mut out = String::new();
     for number in numbers {
-        // One that was closed meanwhile is left out: that of this list itself is.
+        // Skip descriptors that have been closed since, including the one used to read the
+        // directory.
         let Ok(what) = std::fs::read_link(Path::new(OPEN).join(number.to_string())) else { continue };
         // Writing to a string cannot fail.
         let _ = writeln!(out, "{number:7} : {}{}", what.display(), ends(number));
@@ -37,9 +38,10 @@ fn fd(call: &Call<'_>) -> Result<Outcome, String> {
     Ok(Outcome::Dump(out))
 }
 
-/// The addresses of a socket's ends.
+/// Formats the local and peer addresses of a socket.
 fn ends(number: i32) -> String {
-    // Another thread may close it now; then another's addresses are shown, or none.
+    // Another thread may close the descriptor concurrently. At worst this shows another socket's
+    // addresses, or none.
     let Ok(fd) = sys::inherited_fd(number) else { return String::new() };
     let socket = SockRef::from(&fd);
     let Ok(local) = socket.local_addr() else { return String::new() };

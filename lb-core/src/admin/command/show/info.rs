@@ -1,4 +1,4 @@
-//! `show info`, `show version`, `show startup-logs`.
+//! The `show info`, `show version` and `show startup-logs` commands.
 
 use super::{Call, Command, Level, Outcome};
 use crate::stats::{Style, print_info};

@@ -1,4 +1,4 @@
-//! `show ...`.
+//! The `show` commands.
 
 pub(super) mod backend;
 pub(super) mod cache;

@@ -1,4 +1,4 @@
-//! The owners of exchanges and sessions on a roll.
+//! Resolves session table entries to their frontend, backend and server.
 
 use crate::compile::Plan;
 use crate::proxy::{Backend, Frontend};
@@ -6,19 +6,19 @@ use crate::roll::{Identity, Row};
 use crate::server::Server;
 use std::sync::Arc;
 
-/// What a row's proxies and server are.
+/// The frontend, backend and server that a session uses.
 #[derive(Debug, Default)]
 pub struct Names {
-    /// The frontend; none: it is a session of the runtime API, or the frontend is gone.
+    /// The frontend, or `None` for a runtime API session or a removed frontend.
     pub frontend: Option<Arc<Frontend>>,
-    /// The backend.
+    /// The backend, if one has been selected.
     pub backend: Option<Arc<Backend>>,
-    /// The server.
+    /// The server, if one has been selected.
     pub server: Option<Arc<Server>>,
 }
 
 impl Names {
-    /// Finds the proxies and the server of a row, in plans on which something still runs.
+    /// Finds the proxies and server of a session in the plans that are still in use.
     pub fn of(row: &Row, plans: &[Arc<Plan>]) -> Self {
         let frontends = plans.iter().flat_map(|plan| &plan.frontends);
         let rosters: Vec<_> = plans.iter().map(|plan| plan.backends.snapshot()).collect();

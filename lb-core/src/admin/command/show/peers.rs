@@ -1,4 +1,4 @@
-//! `show peers`.
+//! The `show peers` command.
 
 use super::super::{Call, Command, Outcome};
 use crate::peers::{Peer, Section};

@@ -1,4 +1,4 @@
-//! `show resolvers`.
+//! The `show resolvers` command.
 
 use super::{Call, Command, Level, Outcome};
 use std::fmt::Write;

@@ -1,4 +1,4 @@
-//! `show servers state`.
+//! The `show servers state` and `show servers conn` commands.
 
 use super::{Call, Command, Level, Outcome};
 use crate::check::{Probe, RISE};
@@ -24,7 +24,8 @@ pub(in super::super) const CONN: Command = Command {
     run: conn,
 };
 
-/// Idle connections; those to one server are of one kind here, safe to share as far as `http-reuse` says.
+/// Reports connection pool usage. lb does not separate safe from unsafe idle connections: all count
+/// as safe, subject to `http-reuse`.
 fn conn(call: &Call<'_>) -> Outcome {
     let wanted = call.arg(0);
     if !wanted.is_empty() && call.plan.backends.load().named(wanted).is_none() {

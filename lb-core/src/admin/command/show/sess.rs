@@ -1,6 +1,6 @@
-//! `show sess`: what the threads carry now.
+//! The `show sess` command, which lists the active sessions of all threads.
 //!
-//! Lines and keys are HAProxy's; what they tell of its inside (flags, buffers' addresses) is left out.
+//! The format follows HAProxy's, without its internal details such as flags and buffer addresses.
 
 use super::names::Names;
 use super::{Call, Command, Level, Outcome};
@@ -121,12 +121,12 @@ fn sess(call: &Call<'_>) -> Outcome {
     }))
 }
 
-/// The number that stands for a session, as lists show it.
+/// Parses a hexadecimal session ID as printed by `show sess`.
 pub(in super::super) fn id(word: &str) -> Option<u64> {
     u64::from_str_radix(word.strip_prefix("0x")?, 16).ok()
 }
 
-/// A line.
+/// Writes the one-line summary of a session.
 fn list(row: &Row, names: &Names, out: &mut String) {
     let (proto, src) = origin(row, row.src);
     // Writing to a string cannot fail.
@@ -145,7 +145,7 @@ fn list(row: &Row, names: &Names, out: &mut String) {
     );
 }
 
-/// All that is known of one.
+/// Writes the detailed description of a session.
 fn describe(row: &Row, names: &Names, out: &mut String) {
     let (proto, src) = origin(row, row.src);
     let (_, dst) = origin(row, row.dst);
@@ -184,7 +184,7 @@ fn frontend(names: &Names) -> &str {
     names.frontend.as_ref().map_or("GLOBAL", |frontend| &frontend.name)
 }
 
-/// The protocol and the address of one end.
+/// Returns the protocol name and formatted address of one connection endpoint.
 fn origin(row: &Row, address: Option<SocketAddr>) -> (&'static str, String) {
     match address {
         Some(address) if address.is_ipv4() => ("tcpv4", address.to_string()),
@@ -193,7 +193,7 @@ fn origin(row: &Row, address: Option<SocketAddr>) -> (&'static str, String) {
     }
 }
 
-/// A time in seconds, in its two largest units.
+/// Formats a number of seconds using its two largest units.
 fn human(seconds: u64) -> String {
     match seconds {
         0..60 => format!("{seconds}s"),

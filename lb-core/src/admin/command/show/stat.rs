@@ -1,4 +1,4 @@
-//! `show stat`.
+//! The `show stat` command.
 
 use super::{Call, Command, Level, Outcome};
 use crate::stats::{Only, Style, print_resolvers, stream_stat};
@@ -20,7 +20,8 @@ fn stat(call: &Call<'_>) -> Result<Outcome, String> {
         args => (args, false),
     };
     let mut words = args;
-    // Three words select: a proxy by id or name (-1: all), kinds of rows as bits (-1: all), a server by id (-1: all).
+    // Optional filter of three arguments: proxy ID or name, bitmask of row types, and server ID. In
+    // each, -1 selects all.
     if let [proxy, kinds, server, rest @ ..] = args
         && !resolvers
         && let (Ok(kinds), Ok(server)) = (kinds.parse::<i64>(), server.parse::<i64>())

@@ -1,4 +1,4 @@
-//! `show activity`, `show threads`, `show pools`: what each thread does and keeps, in lb's own terms.
+//! The `show activity`, `show threads` and `show pools` commands. Their fields are specific to lb.
 
 use super::{Call, Command, Level, Outcome};
 use crate::http::work::LARGE_BUFFER;
@@ -33,7 +33,7 @@ pub(in super::super) const THREADS: Command = Command {
 
 type Read = fn(&Pulse) -> u64;
 
-/// A line of `show activity` each.
+/// The lines of `show activity`, each with its name and accessor.
 const LINES: &[(&str, Read)] = &[
     ("tasks", |pulse| pulse.tasks),
     ("conns_and_listeners", |pulse| pulse.woken),
@@ -44,7 +44,8 @@ const LINES: &[(&str, Read)] = &[
     ("preempted", |pulse| pulse.preempted),
 ];
 
-/// Sums with the threads' own numbers (-1, the default), sums only (0), or one thread's.
+/// Prints totals and per-thread values (-1, the default), totals only (0), or the values of one
+/// thread.
 fn activity(call: &Call<'_>) -> Result<Outcome, String> {
     let shown: i64 = match call.arg(0) {
         "" => -1,
