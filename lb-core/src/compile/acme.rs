@@ -1,4 +1,4 @@
-//! `acme` sections, with the certificates of `crt-store` sections that name them.
+//! Compiles `acme` sections and the `crt-store` certificates that reference them.
 
 use super::default_path::rebase;
 use super::{Context, Options, http_client};
@@ -8,7 +8,8 @@ use haproxy_cfg_parser::model::{Acme, Config};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles the sections. A certificate that the plan before has from an authority is kept.
+/// Compiles all `acme` sections, keeping the certificates that the previous plan obtained from a
+/// CA.
 pub(super) fn sections(
     config: &Config,
     store: &Arc<Store>,
@@ -47,7 +48,8 @@ pub(super) fn sections(
             let exists = options.world.read(Path::new(&written_path)).is_ok();
             let on_disk = store.certificate(&name).filter(|_| exists).map(|pair| pair.certificate.clone());
             if let Some(previous) = options.previous {
-                // A file that somebody else has replaced wins over the certificate in memory.
+                // A file that was replaced externally takes precedence over the certificate in
+                // memory.
                 let mut before = previous.acmes.iter().flat_map(|section| &section.certificates);
                 if !exists || before.any(|before| before.name == name && *lock(&before.on_disk) == on_disk) {
                     store.inherit(&previous.store, &name);
@@ -139,7 +141,8 @@ fn account(
     })
 }
 
-/// What ties the section's account to another one: neither of its files is empty.
+/// Reads the External Account Binding credentials. Returns `None` unless both the key ID and the
+/// MAC key are non-empty.
 fn binding(acme: &Acme, options: &Options<'_>, context: &mut Context<'_>) -> Result<Option<Binding>, String> {
     let read = |word: &str| match acme.texts.iter().rfind(|(name, _)| *name == word) {
         Some((_, path)) => match options.world.read(Path::new(path)) {

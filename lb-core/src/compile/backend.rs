@@ -1,4 +1,4 @@
-//! From a proxy section to a backend with its servers.
+//! Compiles a proxy section into a backend and its servers.
 
 use super::frontend::{forward_for, rules};
 use super::ids::Ids;
@@ -26,7 +26,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-/// `retries` where the file says nothing.
+/// Default value of `retries`.
 const DEFAULT_RETRIES: u32 = 3;
 
 /// Compiles the backend side of a proxy.
@@ -77,7 +77,7 @@ pub(super) fn backend(
         probes: proxy.options.tcpka.1.then(|| Probes::new(&proxy.server_probes)),
         options: proxy.options.clone(),
         forwarded: proxy.options.forwarded.as_ref().and_then(|option| Forwarded::compile(option, context)),
-        // In a `listen` section the frontend side does it.
+        // In a `listen` section, the frontend side adds these headers.
         forwardfor: proxy.options.forwardfor.as_ref().filter(|_| !listen).map(forward_for),
         originalto: proxy.options.originalto.as_ref().filter(|_| !listen).map(forward_for),
         rules: Rules {
@@ -105,7 +105,7 @@ pub(super) fn backend(
         retries: proxy.retries.unwrap_or(DEFAULT_RETRIES),
         retry_on: retry_on(&proxy.retry_on),
         cookie: cookie(proxy, context),
-        // Connections to a place without a name belong to their clients, as in HAProxy.
+        // As in HAProxy, `dispatch` and `transparent` connections are never shared between clients.
         http_reuse: match nameless(proxy) {
             Some(_) => model::HttpReuse::Never,
             None => proxy.http_reuse.unwrap_or_default(),
@@ -130,7 +130,7 @@ fn directory(line: &model::Discover, context: &mut Context<'_>) -> Option<Arc<Co
     connector.map_err(|why| context.error(&line.place, format!("'discover {kind}' : {why}"))).ok()
 }
 
-/// The cookie of `persist rdp-cookie[(NAME)]`.
+/// Returns the cookie name from `persist rdp-cookie[(<name>)]`, which defaults to `msts`.
 fn rdp_cookie(proxy: &model::Proxy) -> Option<Vec<u8>> {
     let (_, words, _) = proxy.others.iter().rfind(|(name, ..)| *name == "persist rdp-cookie")?;
     Some(words.first().map_or("msts", String::as_str).as_bytes().to_vec())
@@ -144,13 +144,14 @@ fn servers(
     context: &mut Context<'_>,
 ) -> Vec<Arc<Server>> {
     let known = registry::servers(previous);
-    // One whose checks change starts anew.
+    // Servers are recreated if the backend's check settings have changed.
     let same_checks = previous.is_some_and(|previous| previous.checks == fingerprint(&proxy.checks));
     let mut servers = Vec::new();
     let mut ids = Ids::new(proxy.servers.iter().filter_map(|line| line.id), 1);
     let lines = unnamed(proxy, context).map_or_else(|| proxy.servers.clone(), |line| vec![line]);
     for line in &lines {
-        // The line is shared with the configuration as long as nothing is added to it.
+        // Clone the `server` line only if it has to be modified; otherwise share it with the
+        // configuration.
         let line = match (&line.source, &proxy.source) {
             (None, Some(source)) => {
                 Arc::new(model::ServerLine { source: Some(source.clone()), ..(**line).clone() })
@@ -179,7 +180,7 @@ fn servers(
             }
         };
         let keeps = |name: &str| known.get(name).filter(|known| registry::keeps_address(known, &line));
-        // Names are resolved for servers that need it only.
+        // Skip DNS resolution if every server of this line keeps its current address.
         let at_start = if line.names().iter().all(|name| keeps(name).is_some()) {
             None
         } else {
@@ -187,13 +188,13 @@ fn servers(
             Some(address)
         };
         for (nth, name) in line.names().into_iter().enumerate() {
-            // Of a template's servers only the first can have the line's id.
+            // Only the first server of a template gets the configured `id`.
             let id = ids.of(line.id.filter(|_| nth == 0));
             let config = match name == line.name {
                 true => Arc::clone(&line),
                 false => {
                     let mut one = model::ServerLine { name: name.clone(), ..(*line).clone() };
-                    // Nor can more than one have its name that lasts.
+                    // Only the first server of a template keeps the `guid`, which must be unique.
                     one.others.retain(|(name, _)| *name != "guid" || nth == 0);
                     Arc::new(one)
                 }
@@ -201,7 +202,8 @@ fn servers(
             let (known, kept) = (known.get(&*name), keeps(&name));
             if let Some(known) = known
                 && same_checks
-                // The files that TLS needs may have changed.
+                // TLS servers are always recreated because their certificate files may have
+                // changed.
                 && tls.is_none()
                 && registry::is_same(known, &config, id)
                 && (kept.is_some() || at_start.as_ref() == Some(&known.start))
@@ -209,7 +211,7 @@ fn servers(
                 servers.push(Arc::clone(known));
                 continue;
             }
-            // What runs knows its state better than a file of before.
+            // The state file only applies to new servers; a running server's state is more recent.
             let saved = context.states.get(&name).filter(|_| known.is_none()).cloned();
             let last = saved.as_ref().map(|saved| (saved, resolve::start(&line, saved.ip, context)));
             let address = match (kept, last, &at_start) {
@@ -217,7 +219,7 @@ fn servers(
                 (None, Some((saved, Start::Known(ServerAddress::Inet(address)))), _) => {
                     ServerAddress::Inet(SocketAddr::new(address.ip(), saved.port))
                 }
-                // The port may be one that a command gave.
+                // Keep the saved port, which may have been set through the runtime API.
                 (None, Some((saved, _)), Some(ServerAddress::Inet(address))) if saved.port != 0 => {
                     ServerAddress::Inet(SocketAddr::new(address.ip(), saved.port))
                 }
@@ -244,8 +246,8 @@ fn servers(
     servers
 }
 
-/// The one place that a proxy without servers takes clients to: what `dispatch` says, or where they wanted to go
-/// (`option transparent`). As in HAProxy it counts without `balance` only.
+/// Synthesises the `server` line for `dispatch` or `option transparent`. As in HAProxy, both only
+/// apply without `balance`.
 fn unnamed(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<model::ServerLine>> {
     let (name, address) = nameless(proxy)?;
     if !proxy.servers.is_empty() {
@@ -259,7 +261,7 @@ fn unnamed(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<model:
     Some(Arc::new(model::ServerLine { name: name.into(), address, ..line }))
 }
 
-/// What the place is called, and where it is.
+/// Returns the name and address of the implicit server for `dispatch` or `option transparent`.
 fn nameless(proxy: &model::Proxy) -> Option<(&'static str, Address)> {
     let transparent = || {
         proxy.others.iter().any(|(name, ..)| *name == "transparent")
@@ -273,14 +275,14 @@ fn nameless(proxy: &model::Proxy) -> Option<(&'static str, Address)> {
     }
 }
 
-/// Where a server is; names are resolved now, as `init-addr` says.
+/// Returns a server's initial address, resolving hostnames according to `init-addr`.
 fn address(
     proxy: &model::Proxy,
     line: &model::ServerLine,
     context: &mut Context<'_>,
 ) -> Option<ServerAddress> {
     let titled = |name: &str| format!("'server {}/{name}'", proxy.name);
-    // One that all of its servers know from the last run needs no other.
+    // `init-addr last` applies only if the state file has an address for every server of this line.
     let last = line.names().iter().map(|name| context.states.get(name)?.ip).min();
     let start = resolve::start(line, last.flatten(), context);
     let refuse = |context: &mut Context<'_>, message: String| {
@@ -315,13 +317,13 @@ fn address(
     }
 }
 
-/// What `cookie ... dynamic` makes values of.
+/// Returns the `dynamic-cookie-key` from which `cookie ... dynamic` derives its values.
 fn dynamic_key(proxy: &model::Proxy) -> Option<&Vec<String>> {
     proxy.cookie.as_ref().filter(|cookie| cookie.dynamic)?;
     proxy.others.iter().rfind(|(name, ..)| *name == persistence::KEY).map(|(_, words, _)| words)
 }
 
-/// The persistence cookie.
+/// Returns the persistence cookie settings, warning if `dynamic` has no key.
 fn cookie(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<model::Cookie> {
     let cookie = proxy.cookie.as_ref()?;
     if cookie.dynamic && dynamic_key(proxy).is_none() {
@@ -331,7 +333,7 @@ fn cookie(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<model::Cook
     Some(cookie.clone())
 }
 
-/// The key of `balance hash EXPR`.
+/// Compiles the key expression of `balance hash <expr>`.
 fn hash_key(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<KeyFn> {
     let expr = proxy.balance.as_ref()?.expr.as_ref()?;
     let expr = Expr::compile(expr, context, Place::HttpRequestBackend)?;

@@ -1,4 +1,4 @@
-//! From `bind` lines to addresses of one port each, with what accepts on them.
+//! Compiles `bind` lines into listeners, one per address and port.
 
 use super::ids::Ids;
 use super::{BindSpec, Context, Held, Options, Plan, guid, registry, tls};
@@ -11,7 +11,7 @@ use haproxy_cfg_parser::{Diagnostic, Severity};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::sync::Arc;
 
-/// The addresses of a proxy's `bind` lines: ranges become one listener per port.
+/// Compiles a proxy's `bind` lines. A port range yields one listener per port.
 pub(super) fn binds(
     proxy: &model::Proxy,
     options: &Options<'_>,
@@ -71,7 +71,7 @@ fn with_unix_defaults(line: &model::Bind, global: &model::Global) -> Option<mode
     Some(line)
 }
 
-/// The addresses of `stats socket` lines.
+/// Compiles the listeners of the `stats socket` lines.
 pub(super) fn stats_sockets(global: &model::Global, previous: Option<&Plan>) -> Vec<BindSpec> {
     let mut specs = Vec::new();
     let mut ids = Ids::new(global.stats_sockets.iter().filter_map(|line| line.bind.options.id), 1);
@@ -93,7 +93,7 @@ pub(super) fn stats_sockets(global: &model::Global, previous: Option<&Plan>) -> 
     specs
 }
 
-/// The address where a `peers` section's others connect.
+/// Compiles the listener on which a `peers` section accepts remote peers.
 pub(super) fn of_peers(section: &Arc<Section>, line: &model::Bind, previous: Option<&Plan>) -> Vec<BindSpec> {
     let mut specs = Vec::new();
     let side = Side {
@@ -104,7 +104,7 @@ pub(super) fn of_peers(section: &Arc<Section>, line: &model::Bind, previous: Opt
         previous,
         held: None,
         counts: None,
-        // The section's task shakes hands.
+        // The `peers` section's own task performs the TLS handshake.
         tls: None,
         peers: Some(Arc::clone(section)),
     };
@@ -112,7 +112,7 @@ pub(super) fn of_peers(section: &Arc<Section>, line: &model::Bind, previous: Opt
     specs
 }
 
-/// A finding for each `bind` line with a word that is for `stats socket` lines alone.
+/// Reports `cluster-write` on `bind` lines and `ssl` on `stats socket` lines.
 pub(super) fn misplaced(config: &model::Config) -> Vec<Diagnostic> {
     let lines = config.proxies.iter().flat_map(|proxy| &proxy.binds);
     let wrong = lines.filter(|line| line.options.cluster_write);
@@ -126,7 +126,7 @@ pub(super) fn misplaced(config: &model::Config) -> Vec<Diagnostic> {
         ),
         help: None,
     };
-    // Serving such a line in clear text would skip the client certificate check that it asks for.
+    // Serving such a socket in clear text would skip the client certificate check that it requires.
     let encrypted =
         config.global.stats_sockets.iter().map(|socket| &socket.bind).filter(|line| line.options.ssl);
     let refusal = |line: &model::Bind| Diagnostic {
@@ -139,7 +139,7 @@ pub(super) fn misplaced(config: &model::Config) -> Vec<Diagnostic> {
     wrong.map(finding).chain(encrypted.map(refusal)).collect()
 }
 
-/// A finding for each address of a kind that HAProxy listens on and lb does not.
+/// Reports listening addresses of a type that HAProxy supports and lb does not.
 pub(super) fn foreign(config: &model::Config) -> Vec<Diagnostic> {
     let proxies = || config.proxies.iter().filter(|proxy| !proxy.disabled).flat_map(|proxy| &proxy.binds);
     let lines = proxies().chain(config.global.stats_sockets.iter().map(|socket| &socket.bind));
@@ -172,7 +172,7 @@ pub(super) fn foreign(config: &model::Config) -> Vec<Diagnostic> {
     addresses.filter_map(finding).collect()
 }
 
-/// Why lb cannot have requests come from a server; none: it can.
+/// Validates the server named by an `rhttp@` address. Returns an error message if it is unusable.
 fn unreachable(config: &model::Config, text: &str) -> Option<String> {
     let Some((backend, server)) = text.split_once('/') else {
         return Some(format!("Invalid server name: '{text}'"));
@@ -195,7 +195,8 @@ fn unreachable(config: &model::Config, text: &str) -> Option<String> {
     })
 }
 
-/// The server that lb connects to where it does not listen.
+/// Returns the reverse HTTP settings of an `rhttp@` address, for which lb connects out instead of
+/// listening.
 fn calls(address: &Address, options: &model::BindOptions) -> Option<Calls> {
     let Address::Other(family, text) = address else { return None };
     let (backend, server) = text.split_once('/').filter(|_| family == "rhttp")?;
@@ -208,20 +209,20 @@ fn calls(address: &Address, options: &model::BindOptions) -> Option<Calls> {
     })
 }
 
-/// What a `bind` line is for.
+/// Settings that a listener inherits from the section containing its `bind` line.
 struct Side<'a> {
     kind: &'static str,
     proxy: &'a str,
     backlog: u32,
     level: Option<model::Level>,
     previous: Option<&'a Plan>,
-    /// Addresses that it takes leave to listen on.
+    /// The VIPs and their listen leases.
     held: Option<(&'a [Held], &'a Permits)>,
-    /// The listeners have counters of their own, for so many threads (`option socket-stats`).
+    /// The number of threads, if listeners have their own counters (`option socket-stats`).
     counts: Option<usize>,
-    /// `ssl`: what makes sessions for its clients.
+    /// The TLS endpoint, if the line has `ssl`.
     tls: Option<Arc<Endpoint>>,
-    /// The peers that connect there, if no client does.
+    /// The `peers` section, if this listener accepts peers rather than clients.
     peers: Option<Arc<Section>>,
 }
 
@@ -245,7 +246,8 @@ fn line_specs(line: &model::Bind, side: Side<'_>, ids: &mut Ids, specs: &mut Vec
                 }
                 _ => (None, None),
             };
-            // Connections from this machine do not come by its interfaces.
+            // The listener self-test connects locally, which does not work for a socket bound to an
+            // `interface`.
             let probed = bound.filter(|_| held.is_some()).or_else(|| {
                 let held = side.held.filter(|_| other.is_some()).map(|(held, _)| held)?;
                 covering(&address, &line.options, held)
@@ -295,18 +297,19 @@ fn line_specs(line: &model::Bind, side: Side<'_>, ids: &mut Ids, specs: &mut Vec
     }
 }
 
-/// The word after the last `proto`.
+/// Returns the argument of the last `proto` keyword.
 fn proto(options: &model::BindOptions) -> Option<&str> {
     let (_, words) = options.others.iter().rfind(|(name, _)| *name == "proto")?;
     words.first().map(String::as_str)
 }
 
-/// `proto none`: no connection goes on as HTTP.
+/// Returns true for `proto none`, which prevents upgrading connections to HTTP.
 fn stays_tcp(options: &model::BindOptions) -> bool {
     proto(options) == Some("none")
 }
 
-/// `proto`: whether clients speak HTTP/2 from their first byte; none: they choose.
+/// Returns `Some(true)` for `proto h2`, `Some(false)` for `proto h1`, or `None` if the client
+/// chooses.
 fn protocol(options: &model::BindOptions) -> Option<bool> {
     match proto(options) {
         Some("h2") => Some(true),
@@ -319,7 +322,7 @@ fn to_u32(n: u64) -> u32 {
     u32::try_from(n).unwrap_or(u32::MAX)
 }
 
-/// An address once for each port of its range.
+/// Expands a port range into one address per port.
 fn each_port(address: &Address) -> Vec<(Address, u16)> {
     match address {
         Address::Inet { host, ports, offset } => (ports.0..=ports.1.max(ports.0))
@@ -329,7 +332,7 @@ fn each_port(address: &Address) -> Vec<(Address, u16)> {
     }
 }
 
-/// The one address that connections reach; none for wildcards.
+/// Returns the local address of connections to this listener, or `None` for a wildcard.
 fn bound(address: &Address) -> Option<SocketAddr> {
     match address {
         Address::Inet { host: Host::Ip(ip), ports, .. } if !ip.is_unspecified() && ports.0 != 0 => {
@@ -339,7 +342,8 @@ fn bound(address: &Address) -> Option<SocketAddr> {
     }
 }
 
-/// Where a socket for all addresses is found from this machine, if some of those held are among them.
+/// Returns the loopback address at which to probe a wildcard listener, if the listener covers any
+/// VIP.
 fn covering(address: &Address, options: &model::BindOptions, held: &[Held]) -> Option<SocketAddr> {
     let Address::Inet { host, ports, .. } = address else { return None };
     let (v4, v6) = match host {
@@ -358,7 +362,7 @@ fn covering(address: &Address, options: &model::BindOptions, held: &[Held]) -> O
     (ports.0 != 0).then(|| SocketAddr::new(near, ports.0))
 }
 
-/// The address as messages and statistics show it.
+/// Formats an address for messages and statistics.
 fn shown(address: &Address, text: &str) -> String {
     match address {
         Address::Inet { host: Host::Ip(ip), ports, .. } => format!("{ip}:{}", ports.0),

@@ -1,4 +1,4 @@
-//! Health checks of a backend, and who follows whom.
+//! Compiles a backend's health checks and its `track` relations.
 
 use super::{Context, Follows, Options, frontend, server_address};
 use crate::check::{Announcer, External, Method, Settings, Watch, agent_script, check_script};
@@ -11,10 +11,10 @@ use haproxy_cfg_parser::model::{self, Address, CheckKind, Config, Host, ProxyKin
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
 
-/// Where programs that check find others, where the file has no `external-check path`.
+/// Default `PATH` for external checks when `external-check path` is not set.
 const PATH: &str = "";
 
-/// The checks of a proxy's servers, in the order in which they begin.
+/// Compiles the health and agent checks of a proxy's servers, in start order.
 pub(super) fn watches(
     proxy: &model::Proxy,
     servers: &[Arc<Server>],
@@ -60,8 +60,9 @@ pub(super) fn watches(
     watches
 }
 
-/// The PROXY header of a server's health checks: where they go to its own address it gets the one that it gets with
-/// traffic, elsewhere, and from a server that a command adds, only by `check-send-proxy`.
+/// Returns the PROXY protocol settings for a server's health checks. Checks to the server's own
+/// address inherit them from its traffic. Checks to another address, and checks of dynamic servers,
+/// need `check-send-proxy`.
 fn introduces(server: &Server, own: bool) -> Option<Style> {
     let words = server.config.others.iter().rev().map(|(name, _)| *name);
     let asked = words.into_iter().find(|name| matches!(*name, "check-send-proxy" | "no-check-send-proxy"));
@@ -131,7 +132,7 @@ fn method(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Method> {
     })))
 }
 
-/// The announcer that tells about a backend's servers.
+/// Builds the object that reports a backend's server state changes by log and email.
 pub(super) fn announcer(
     proxy: &model::Proxy,
     stats: &Arc<ProxyStats>,
@@ -151,9 +152,9 @@ pub(super) fn announcer(
     }
 }
 
-/// What holds for all checks.
+/// Compiles the settings shared by all checks.
 pub(crate) fn settings(config: &Config, options: &Options<'_>) -> Settings {
-    // Expressions of checks ask for a frontend and a listener that no file names.
+    // Expressions in checks need a frontend and a listener, so create internal ones.
     let side =
         model::Proxy { kind: ProxyKind::Frontend, name: "CHECKS-FE".into(), ..model::Proxy::default() };
     let mut context = Context::new(config, Some(&side));
@@ -165,19 +166,20 @@ pub(crate) fn settings(config: &Config, options: &Options<'_>) -> Settings {
     }
 }
 
-/// Lets connections end with their servers, or with others' return (`on-marked-down`, `on-marked-up`).
+/// Enables connection tracking on servers whose sessions `on-marked-down` or `on-marked-up` may
+/// shut down.
 pub(super) fn tie(backend: &Backend) {
     let servers = backend.servers.load();
     let backups = servers.iter().any(|server| server.config.check.shutdown_backup_sessions);
     for server in servers.iter() {
         if server.config.check.shutdown_sessions || (backups && server.config.backup) {
-            // One that lives on has them already.
+            // Already set if the server was carried over from the previous plan.
             let _ = server.ties.set(Ties::default());
         }
     }
 }
 
-/// The servers that follow others (`track`): follower and followed; and what is wrong with it.
+/// Resolves all `track` options. Returns the (tracking, tracked) server pairs and any errors.
 pub(super) fn follows(config: &Config, backends: &[Arc<Backend>]) -> (Follows, Vec<(model::Place, String)>) {
     let all: Vec<Arc<Server>> =
         backends.iter().flat_map(|backend| Vec::clone(&backend.servers.load())).collect();
@@ -199,7 +201,7 @@ pub(super) fn follows(config: &Config, backends: &[Arc<Backend>]) -> (Follows, V
     (follows, errors)
 }
 
-/// The server that `track` names, or why it cannot be followed.
+/// Resolves the server named by `track`, or returns why it cannot be tracked.
 fn tracked<'a>(
     config: &Config,
     backend: &Backend,
@@ -216,7 +218,7 @@ fn tracked<'a>(
     }
     let found = servers.get(&(proxy, name));
     let found = *found.ok_or_else(|| format!("unable to find required server '{name}' for tracking."))?;
-    // A chain of followers ends at one that is checked.
+    // A tracking chain must end at a server that has checks.
     let mut end = found;
     let mut seen = vec![server.uid];
     loop {

@@ -20,7 +20,7 @@ impl<'a> Rebased<'a> {
     }
 }
 
-/// Returns the place that decides for sections other than proxies.
+/// Returns the configuration location whose `default-path` applies to non-proxy sections.
 pub(super) fn shared_place(config: &Config) -> Place {
     let load = config.crt_stores.iter().flat_map(|store| &store.loads).next();
     load.map(|load| &load.place)
@@ -29,7 +29,7 @@ pub(super) fn shared_place(config: &Config) -> Place {
         .unwrap_or_default()
 }
 
-/// Returns the path under which a file that such a section names is written.
+/// Applies `default-path` to the path of a file that a non-proxy section writes.
 pub(super) fn rebase(config: &Config, path: &str) -> String {
     config.global.default_directory(&shared_place(config)).join(path).to_string_lossy().into_owned()
 }

@@ -1,4 +1,4 @@
-//! Servers that commands add to a backend while it runs, and delete (management guide 9.3 "add server", "del server").
+//! Adds and deletes servers at runtime (management guide 9.3 "add server", "del server").
 
 use super::ids::Ids;
 use super::tls::connector;
@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Keywords that HAProxy takes in a file only.
+/// Server keywords that HAProxy rejects on dynamic servers.
 const STATIC: &[&str] = &[
     "enabled",
     "init-addr",
@@ -38,11 +38,11 @@ const STATIC: &[&str] = &[
 
 const TAKEN: &str = "Already exists a server with the same name in backend.";
 
-/// A server that is not yet one of its backend's.
+/// A compiled server that has not yet been inserted into its backend.
 struct Newcomer {
     server: Arc<Server>,
     watches: Vec<Watch>,
-    /// The server that it tracks.
+    /// The server named by `track`, if any.
     leader: Option<Arc<Server>>,
 }
 
@@ -62,10 +62,10 @@ impl Taken {
     }
 }
 
-/// Whether such a server could be added.
+/// Checks whether `add server` would succeed, without adding the server.
 ///
 /// # Errors
-/// What is wrong, in HAProxy's words.
+/// Returns HAProxy's error message.
 pub(crate) fn check_server(
     plan: &Plan,
     backend: &Backend,
@@ -75,8 +75,8 @@ pub(crate) fn check_server(
     newcomer(plan, backend, (name, words), false, &mut Taken::of(backend)).map(drop)
 }
 
-/// Makes a server as the words behind its name say: in maintenance and with its checks disabled, but for one that was
-/// `discovered`.
+/// Builds a server from the arguments that follow its name. Unless it was `discovered`, it starts
+/// in maintenance with its checks disabled.
 fn newcomer(
     plan: &Plan,
     backend: &Backend,
@@ -97,7 +97,8 @@ fn newcomer(
         line.source = section.source.clone();
     }
     if !discovered {
-        // A command says by `check-ssl` that checks are encrypted, `ssl` says nothing of them (manual 5.2 "check").
+        // On a dynamic server, only `check-ssl` enables TLS for checks; `ssl` does not (manual 5.2
+        // "check").
         line.others.insert(0, ("no-check-ssl", Vec::new()));
     }
     let mut context = Context::new(&plan.config, Some(section));
@@ -128,10 +129,10 @@ fn newcomer(
     Ok(Newcomer { server, watches, leader })
 }
 
-/// Adds a server as the words behind its name say.
+/// Adds a server, given the arguments that follow its name.
 ///
 /// # Errors
-/// What is wrong, in HAProxy's words.
+/// Returns HAProxy's error message.
 pub(crate) fn add_server(plan: &Plan, backend: &Backend, name: &str, words: &[String]) -> Result<(), String> {
     enter(plan, backend, vec![newcomer(plan, backend, (name, words), false, &mut Taken::of(backend))?])
 }
@@ -167,12 +168,12 @@ pub(crate) fn add_discovered(
     results
 }
 
-/// What a `server` line would say of it.
+/// Returns the `server` line arguments for a server discovered at `address`.
 fn words(line: &Discovery, address: SocketAddr) -> Vec<String> {
     std::iter::once(address.to_string()).chain(line.line.words.iter().cloned()).collect()
 }
 
-/// Whether servers could be added as `discover` lines say.
+/// Checks that the server options on each `discover` line are valid for dynamic servers.
 pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
     let mut wrong = Vec::new();
     for backend in plan.backends.load().iter() {
@@ -190,8 +191,8 @@ pub(super) fn check_discoveries(plan: &Plan) -> Vec<Diagnostic> {
     wrong
 }
 
-/// Gives the backends of a new plan what was discovered for those before. A server goes on as it is where nothing about it
-/// says otherwise; else it is made anew, and takes over what one of a file would.
+/// Carries discovered servers over to a new plan. A server whose settings are unchanged is reused;
+/// otherwise it is rebuilt and inherits state like a configured server.
 pub(super) fn carry(previous: &Plan, plan: &Plan) {
     for new in plan.backends.load().iter().filter(|new| !new.discoveries.is_empty()) {
         let Some(before) = previous.backends.find(&new.name) else { continue };
@@ -263,17 +264,17 @@ fn enter(plan: &Plan, backend: &Backend, newcomers: Vec<Newcomer>) -> Result<(),
     Ok(())
 }
 
-/// Why a server may not be deleted now.
+/// The reason why a server or backend cannot be deleted at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Obstacle {
-    /// The obstacle goes away only if somebody does something.
+    /// The condition persists until the operator intervenes.
     Lasting(&'static str),
-    /// The obstacle goes away by itself.
+    /// The condition clears by itself, for example when connections finish.
     Passing(&'static str),
 }
 
 impl Obstacle {
-    /// In HAProxy's words.
+    /// Returns HAProxy's error message for this condition.
     pub(crate) fn why(self) -> &'static str {
         match self {
             Self::Lasting(why) | Self::Passing(why) => why,
@@ -281,10 +282,10 @@ impl Obstacle {
     }
 }
 
-/// Whether a server may be deleted now.
+/// Checks whether a server can be deleted.
 ///
 /// # Errors
-/// Why not, in HAProxy's words.
+/// Returns the condition that prevents deletion.
 pub(crate) fn removable(plan: &Plan, server: &Server) -> Result<(), Obstacle> {
     if plan.pinned.contains(&server.uid) {
         return Err(Obstacle::Lasting(
@@ -300,10 +301,10 @@ pub(crate) fn removable(plan: &Plan, server: &Server) -> Result<(), Obstacle> {
     Ok(())
 }
 
-/// Deletes a server that is in maintenance, and that nothing refers to.
+/// Deletes a server, which must be in maintenance and unreferenced.
 ///
 /// # Errors
-/// Why it stays, in HAProxy's words.
+/// Returns HAProxy's error message.
 pub(crate) fn delete_server(plan: &Plan, backend: &Backend, name: &str) -> Result<(), String> {
     let gone = backend.servers.edit(|servers| {
         let at = servers.iter().position(|known| known.name == name).ok_or("No such server.")?;
@@ -345,12 +346,13 @@ fn retire(plan: &Plan, backend: &Backend, servers: &[Arc<Server>]) {
     plan.revised.send_replace(());
 }
 
-/// Reads the words as a `server` line of a file is read.
+/// Parses the arguments of `add server` as a `server` line.
 fn read(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, String> {
     if words.is_empty() {
         return Err("'server' expects <name> and <addr>[:<port>] as arguments.".into());
     }
-    // What it follows runs already, which a file of one line does not know.
+    // Remove `track` before parsing: the tracked server does not exist in this one-line
+    // configuration.
     let (track, words) = without_track(words);
     let words: Vec<String> =
         std::iter::once(name).chain(words.iter().map(String::as_str)).map(quoted).collect();
@@ -379,12 +381,12 @@ fn read(backend: &Backend, name: &str, words: &[String]) -> Result<ServerLine, S
     }
 }
 
-/// A word as a file would have it.
+/// Quotes an argument for the configuration parser.
 pub(super) fn quoted(word: &str) -> String {
     format!("'{}'", word.replace('\'', r"'\''"))
 }
 
-/// The words without `track`, and what it names.
+/// Extracts `track <server>`, returning its target and the remaining arguments.
 fn without_track(words: &[String]) -> (Option<String>, Vec<String>) {
     let at = words.iter().position(|word| word == "track").filter(|at| at + 1 < words.len());
     let Some(at) = at else { return (None, words.to_vec()) };
@@ -397,7 +399,7 @@ fn line(config: Config) -> Option<ServerLine> {
     config.proxies.into_iter().next()?.servers.into_iter().next().map(std::sync::Arc::unwrap_or_clone)
 }
 
-/// What a finding says without the place of a file.
+/// Returns a diagnostic's message without its file location prefix.
 pub(super) fn reason(finding: &Diagnostic) -> String {
     let text = finding.message.split_once("] : ").map_or(&*finding.message, |(_, text)| text);
     let text = match text.strip_prefix("'server ") {
@@ -407,7 +409,8 @@ pub(super) fn reason(finding: &Diagnostic) -> String {
     text.to_owned()
 }
 
-/// Where it is. Nothing would look up its name later, and nothing may wait for an answer now.
+/// Returns the server's literal address. Hostnames are rejected: resolving here would block, and
+/// nothing would resolve them later.
 fn address(line: &ServerLine) -> Result<ServerAddress, String> {
     match &line.address {
         Address::Inet { host: Host::Name(name), .. } => {
@@ -431,7 +434,7 @@ fn id(backend: &Backend, line: &ServerLine, taken: &mut Taken) -> Result<u32, St
     }
 }
 
-/// The server that `track` names.
+/// Resolves the server named by `track`.
 fn leader(plan: &Plan, backend: &Backend, word: &str) -> Result<Arc<Server>, String> {
     let (proxy, name) = word.split_once('/').unwrap_or((&backend.name, word));
     let found = plan.backends.find(proxy);

@@ -1,4 +1,5 @@
-//! Backends that commands make of named `defaults` sections, and delete (management guide 9.3 "add backend", "del backend").
+//! Creates backends from named `defaults` sections at runtime, and deletes backends (management
+//! guide 9.3 "add backend", "del backend").
 
 use super::dynamic::{Obstacle, reason};
 use super::{Context, Options, Plan, backend, frontend, guid, registry};
@@ -8,10 +9,10 @@ use haproxy_cfg_parser::{Severity, SystemWorld};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Adds a backend as an empty section would be that starts from `defaults`: without servers, and not published.
+/// Adds an unpublished backend without servers that inherits from the section `defaults`.
 ///
 /// # Errors
-/// What is wrong.
+/// Fails if the name or GUID is in use, or the `defaults` section is missing or unsuitable.
 pub(crate) fn add_backend(
     plan: &Plan,
     name: &str,
@@ -57,7 +58,7 @@ pub(crate) fn add_backend(
     if let Some(error) = context.diagnostics.iter().find(|finding| finding.severity == Severity::Alert) {
         return Err(reason(error));
     }
-    // Commands find lists by their numbers, which a plan gives once.
+    // Commands address pattern lists by ID, and IDs are only assigned when the plan is compiled.
     if !context.references.finish().is_empty() {
         return Err(format!(
             "Defaults section '{defaults}' has patterns or maps, which added backends cannot have."
@@ -81,10 +82,10 @@ pub(crate) fn add_backend(
     Ok(())
 }
 
-/// Whether a backend may be deleted now.
+/// Checks whether a backend can be deleted.
 ///
 /// # Errors
-/// Why not.
+/// Returns the condition that prevents deletion.
 pub(crate) fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), Obstacle> {
     if plan.named.contains(&backend.name) {
         return Err(Obstacle::Lasting(
@@ -103,10 +104,10 @@ pub(crate) fn backend_removable(plan: &Plan, backend: &Backend) -> Result<(), Ob
     Ok(())
 }
 
-/// Deletes a backend that is not published, has no servers, and that nothing refers to.
+/// Deletes a backend, which must be unpublished, unreferenced and without servers.
 ///
 /// # Errors
-/// Why it stays.
+/// Returns the reason why the backend cannot be deleted.
 pub(crate) fn delete_backend(plan: &Plan, name: &str) -> Result<(), String> {
     plan.backends.edit(|all| {
         let at = all.iter().position(|known| known.name == name).ok_or("No such backend.")?;

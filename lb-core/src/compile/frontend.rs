@@ -1,4 +1,4 @@
-//! From a proxy section to a frontend.
+//! Compiles a proxy section into a frontend.
 
 use super::page::page;
 use super::registry;
@@ -15,7 +15,7 @@ use haproxy_cfg_parser::model::{self, FormatPart, Mode};
 use haproxy_cfg_parser::raw;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// Compiles the frontend side of a proxy; its backends are set once all are there.
+/// Compiles the frontend side of a proxy. Its backends are linked after all proxies are compiled.
 pub(super) fn frontend(
     proxy: &model::Proxy,
     id: u32,
@@ -39,7 +39,7 @@ pub(super) fn frontend(
             );
             return None;
         }
-        // The parser has checked what this kind of section may fetch.
+        // The parser has already checked which fetches this section type allows.
         let place = Place::HttpRequestBackend;
         let header = proxy.unique_id_header.as_ref().map(|name| HeaderKey::new(&raw::bytes(name)));
         Some((Format::styled(format, context, place, Style::Id)?, header))
@@ -55,7 +55,8 @@ pub(super) fn frontend(
         maxconn: limit,
         rate_limit: proxy.rate_limit_sessions.map_or(0, |max| u32::try_from(max).unwrap_or(u32::MAX)),
         timeouts: model::Timeouts {
-            // A pure frontend connects to nothing; its defaults may have the time nevertheless.
+            // A pure frontend opens no server connections, but may inherit `timeout connect` from
+            // `defaults`.
             connect: proxy.timeouts.connect.filter(|_| proxy.kind.is_backend()),
             ..proxy.timeouts
         },
@@ -94,7 +95,8 @@ pub(super) fn frontend(
     }
 }
 
-/// A format that would never end.
+/// Returns true if a format references the unique ID, which would make `unique-id-format`
+/// recursive.
 fn asks_for_id(format: &model::LogFormat) -> bool {
     format.parts.iter().any(|part| match part {
         FormatPart::Text(_) => false,
@@ -103,12 +105,12 @@ fn asks_for_id(format: &model::LogFormat) -> bool {
     })
 }
 
-/// A proxy's own `maxconn`, else the process's.
+/// Returns the proxy's `maxconn`, falling back to the global one.
 fn limit(own: Option<u64>, options: &Options<'_>) -> u32 {
     u32::try_from(own.unwrap_or(options.maxconn)).unwrap_or(u32::MAX)
 }
 
-/// `option forwardfor`, prepared.
+/// Compiles `option forwardfor` or `option originalto`.
 pub(super) fn forward_for(option: &model::ForwardFor) -> ForwardFor {
     ForwardFor {
         header: HeaderKey::new(&raw::bytes(&option.header)),
@@ -117,17 +119,19 @@ pub(super) fn forward_for(option: &model::ForwardFor) -> ForwardFor {
     }
 }
 
-/// The rulesets of a proxy. In a `listen` section the frontend side runs them all.
+/// Compiles a proxy's rulesets. In a `listen` section, the frontend side runs all of them.
 pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
-    // Where no requests come these are ignored, as the parser has said.
+    // HTTP rules are dropped from proxies that never see HTTP; the parser has already warned about
+    // them.
     let config = context.config;
-    // Most proxies of TCP have no such rules, and need no search for their backends.
+    // Test for empty rulesets first: most TCP proxies have none, which avoids searching their
+    // backends.
     let http = |rules| if <[_]>::is_empty(rules) || may_serve_http(proxy, config) { rules } else { &[] };
     Rules {
         tcp_request_connection: Ruleset::compile(&proxy.tcp_request_connection, Kind::TcpConnection, context),
         tcp_request_session: Ruleset::compile(&proxy.tcp_request_session, Kind::TcpSession, context),
         tcp_request_content: Ruleset::compile(&proxy.tcp_request_content, Kind::TcpContent, context),
-        // The backend side runs these, in a `listen` section too.
+        // The backend side runs `tcp-response content` rules, even in a `listen` section.
         tcp_response_content: Ruleset::default(),
         http_request: Ruleset::compile(http(&proxy.http_request), Kind::HttpRequest, context),
         unusual_names: proxy.options.unusual_names,
@@ -141,7 +145,7 @@ pub(super) fn rules(proxy: &model::Proxy, context: &mut Context<'_>) -> Rules {
     }
 }
 
-/// A `use_backend` rule; its name is resolved once all backends are there.
+/// Compiles a `use_backend` rule. The backend name is resolved after all backends are compiled.
 fn switch(rule: &model::UseBackend, context: &mut Context<'_>) -> Option<Switch> {
     let condition = condition(rule.condition.as_ref(), context, Place::HttpRequestFrontend).ok()?;
     let target = match &rule.target.parts[..] {
@@ -152,7 +156,7 @@ fn switch(rule: &model::UseBackend, context: &mut Context<'_>) -> Option<Switch>
     Some(Switch { condition, target })
 }
 
-/// Where the proxy's logs go.
+/// Compiles the proxy's log targets.
 pub(super) fn logger(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<Logger>> {
     let global = &context.config.global;
     let targets = resolve(proxy, global);
@@ -160,7 +164,8 @@ pub(super) fn logger(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<
     Logger::compile(&targets, identity, context).map(Arc::new)
 }
 
-/// Where the proxy's logs go, and how its lines look: `log-format`, else by option, else the mode's default.
+/// Compiles the proxy's log targets and format. The format comes from `log-format`, then from a log
+/// option, then from the mode's default.
 fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     let logger = logger(proxy, context);
     let http = proxy.mode == Mode::Http;
@@ -193,7 +198,7 @@ fn logging(proxy: &model::Proxy, context: &mut Context<'_>) -> Logging {
     }
 }
 
-/// A format has one of these aliases.
+/// Returns true if the format uses any of `aliases`.
 fn names(format: &model::LogFormat, aliases: &[&str]) -> bool {
     format.parts.iter().any(|part| match part {
         FormatPart::Alias { name, .. } => aliases.contains(&name.as_str()),
@@ -201,7 +206,7 @@ fn names(format: &model::LogFormat, aliases: &[&str]) -> bool {
     })
 }
 
-/// A format has expressions, which may ask for anything.
+/// Returns true if the format contains sample expressions, which may need any data.
 fn fetches(format: &model::LogFormat) -> bool {
     format.parts.iter().any(|part| matches!(part, FormatPart::Expr { .. }))
 }

@@ -1,20 +1,23 @@
-//! Addresses that are not always this node's: each must be listened on by itself, so that it can be let go of.
+//! Checks listeners against the VIPs. An unguarded VIP needs its own socket, so that it can be
+//! released independently.
 
 use super::Options;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Host};
 use haproxy_cfg_parser::{Diagnostic, Severity};
 use std::net::IpAddr;
 
-/// An address that is not always this node's.
+/// A virtual IP address (VIP), which this node holds only part of the time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held {
-    /// The address.
+    /// The IP address of the VIP.
     pub ip: IpAddr,
-    /// Something else keeps this node from answering for it meanwhile, so that what listens on all addresses may do so.
+    /// Whether an nftables guard drops packets to the VIP while this node has no lease, which makes
+    /// wildcard listeners safe.
     pub guarded: bool,
 }
 
-/// A finding for each address of a `bind` or `stats socket` line that would answer for a held address all the time.
+/// Reports `bind` and `stats socket` addresses that would accept connections to a VIP even without
+/// its lease.
 pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     if options.held.is_empty() {
         return Vec::new();
@@ -38,7 +41,7 @@ pub(super) fn check(config: &Config, options: &Options<'_>) -> Vec<Diagnostic> {
     findings
 }
 
-/// Findings for wildcards and names.
+/// Reports wildcard addresses and hostnames on one line that cover an unguarded VIP.
 fn line(
     bind: &Bind,
     keyword: &str,
@@ -52,7 +55,7 @@ fn line(
             alone.find(|ip| which(ip))
         };
         let v4 = || find(&|ip| ip.is_ipv4());
-        // Where it takes IPv4 as well, it takes all.
+        // A dual-stack wildcard covers VIPs of both families.
         let v6 = || find(&|ip| ip.is_ipv6() || bind.options.v4v6 && !bind.options.v6only);
         match host {
             Host::Any | Host::AnyV4 => v4(),
@@ -94,7 +97,8 @@ mod tests {
     use haproxy_cfg_parser::{Source, SystemWorld, parse};
     use std::sync::Arc;
 
-    /// The plan of a frontend with these lines on a node that shares 127.0.9.9 and ::9 with others, or what is wrong.
+    /// Compiles `lines` on a node with the VIPs 127.0.9.9 and ::9, returning the plan or the error
+    /// messages.
     fn compiled(lines: &str) -> Result<Plan, String> {
         compiled_with(lines, false)
     }

@@ -9,7 +9,8 @@ use haproxy_cfg_parser::model::{Place, ServerLine};
 use std::path::Path;
 use std::sync::Arc;
 
-/// Compiles the settings. `needs_tls` loads the default authorities, which takes milliseconds.
+/// Compiles the `httpclient.*` settings. `needs_tls` loads the default CAs, which takes
+/// milliseconds.
 pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &mut Context<'_>) -> Settings {
     let global = &context.config.global;
     let (config, place) = (&global.http_client, global.place.clone().unwrap_or_default());
@@ -34,7 +35,7 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
             context.error(&place, format!("'httpclient.ssl.ca-file' : {why}"));
             None
         }
-        // A system without authorities can still use plain HTTP.
+        // A system without CA certificates can still use plain HTTP.
         compiled => compiled.and_then(Result::ok),
     };
     let defaults = Settings::default();
@@ -50,7 +51,7 @@ pub(super) fn settings(resolvers: &[Arc<Resolvers>], needs_tls: bool, context: &
 /// naming a CA file implies verification.
 ///
 /// # Errors
-/// The authorities cannot be loaded.
+/// Fails if the CA certificates cannot be loaded.
 pub(super) fn connector(
     place: &Place,
     ca_file: Option<&str>,

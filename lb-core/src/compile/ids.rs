@@ -1,8 +1,9 @@
-//! Numbers of proxies, listeners and servers: what a line names (`id`) is its own, others get what is free.
+//! Assigns numeric IDs to proxies, listeners and servers. An explicit `id` is kept; the rest get
+//! unused numbers.
 
 use std::collections::HashSet;
 
-/// Gives numbers in the order of lines.
+/// Allocates IDs in configuration order.
 #[derive(Debug, Default)]
 pub(super) struct Ids {
     named: HashSet<u32>,
@@ -10,12 +11,13 @@ pub(super) struct Ids {
 }
 
 impl Ids {
-    /// `named`: those that lines name, wherever they stand; `first`: from where on free ones are looked for.
+    /// Creates an allocator that starts at `first` and skips `named`, the explicit IDs from
+    /// anywhere in the configuration.
     pub(super) fn new(named: impl Iterator<Item = u32>, first: u32) -> Self {
         Self { named: named.collect(), next: first }
     }
 
-    /// The next free one.
+    /// Allocates the next unused ID.
     pub(super) fn free(&mut self) -> u32 {
         while self.named.contains(&self.next) {
             self.next += 1;
@@ -24,7 +26,8 @@ impl Ids {
         self.next - 1
     }
 
-    /// The id that the line names, else a free one. As in HAProxy a named id uses up a free one, too.
+    /// Returns the explicit ID if there is one, or allocates one. As in HAProxy, an explicit ID
+    /// also advances the counter.
     pub(super) fn of(&mut self, own: Option<u32>) -> u32 {
         match own {
             Some(id) => {
@@ -53,7 +56,7 @@ mod tests {
         assert_eq!((ids, plan.backends.load()[0].id), (vec![3, 1, 2], 6));
     }
 
-    /// Read off haproxy 3.2.
+    /// Expected IDs were recorded from HAProxy 3.2.
     #[test]
     fn named_ones_are_left_to_their_lines() {
         for (first, lines, expected) in [

@@ -1,4 +1,5 @@
-//! From the typed configuration to what runs: names resolved, rules compiled, all errors collected.
+//! Compiles the parsed configuration into a runnable plan: resolves names, compiles rules and
+//! collects all errors.
 
 mod acme;
 mod backend;
@@ -62,32 +63,33 @@ use std::collections::{HashMap, HashSet};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, Weak};
 
-/// What the process decides before a configuration is compiled.
+/// Inputs to the compiler that the process determines beforehand.
 #[derive(Clone, Copy)]
 pub struct Options<'a> {
-    /// Traffic threads.
+    /// Number of traffic threads.
     pub threads: usize,
-    /// The process's `maxconn`, computed where the file has none.
+    /// The global `maxconn`, either configured or computed.
     pub maxconn: u64,
-    /// Where files are read that rules name.
+    /// The file system from which files referenced by rules are read.
     pub world: &'a dyn World,
-    /// The plan that runs, whose servers and numbers live on where the names are the same; nothing of it is changed.
+    /// The active plan during a reload. Servers and counters with unchanged names are carried over;
+    /// the plan itself is not modified.
     pub previous: Option<&'a Plan>,
-    /// Addresses that are not always this node's: they are listened on by [`Plan::permits`].
+    /// The VIPs, on which this node listens only while it has a lease in [`Plan::permits`].
     pub held: &'a [Held],
 }
 
-/// `tune.bufsize` where the file has none.
+/// Default value of `tune.bufsize`.
 const BUFSIZE: usize = 16384;
-/// `tune.maxrewrite` where the file has none.
+/// Default value of `tune.maxrewrite`.
 const MAXREWRITE: usize = 1024;
-/// `tune.http.maxhdr` where the file has none.
+/// Default value of `tune.http.maxhdr`.
 const MAX_HEADERS: usize = 101;
 
-/// Compiles a configuration.
+/// Compiles a configuration into a plan and a list of warnings.
 ///
 /// # Errors
-/// All findings, warnings included, when one of them is an error.
+/// Returns all diagnostics, including warnings, if any of them is an error.
 pub fn compile(
     config: &Arc<Config>,
     options: &Options<'_>,
@@ -103,7 +105,7 @@ pub fn compile(
         tables: Arc::new(Tables::succeed(config, options.previous.map(|plan| &*plan.tables))),
         rings: Ring::all(&config.rings, options.previous.map_or(&[], |plan| &plan.rings)),
         permits: registry::permits(options.previous, config),
-        // In HAProxy the proxy of 'stats socket' lines comes first.
+        // In HAProxy, the internal proxy for `stats socket` takes the first ID.
         ids: Ids::new(
             config.proxies.iter().filter_map(|proxy| proxy.id),
             if config.global.stats_sockets.is_empty() { 1 } else { 2 },
@@ -145,7 +147,8 @@ pub fn compile(
     let (variables, found) = Variables::compile(config);
     compiler.findings.extend(found);
     if compiler.findings.iter().any(|finding| finding.severity == Severity::Alert) {
-        // A line in `global` or `defaults` is used by each proxy that it is for; one word about it is enough.
+        // A line in `global` or `defaults` is compiled once per proxy that inherits it. Report each
+        // diagnostic only once.
         let mut told = HashSet::new();
         compiler.findings.retain(|finding| {
             finding.place.is_none() || told.insert((finding.place.clone(), finding.message.clone()))
@@ -241,13 +244,14 @@ pub fn compile(
     Ok((plan, findings))
 }
 
-/// The size of a buffer, and how much of it is kept free for rewriting a head: with more no head would pass.
+/// Returns the buffer size and the space reserved for header rewrites. The reserve is capped at
+/// half the buffer so that headers still fit.
 fn buffers(tune: &model::Tune) -> (usize, usize) {
     let bufsize = tune.bufsize.unwrap_or(BUFSIZE).max(1024);
     (bufsize, tune.maxrewrite.unwrap_or(MAXREWRITE).min(bufsize / 2))
 }
 
-/// Limits for the other side of HTTP/2: clients (`fe`), or servers (`be`).
+/// Returns the HTTP/2 limits for the client side (`fe`) or the server side (`be`).
 pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
     let said = |name: &str| {
         let of =
@@ -267,7 +271,7 @@ pub(super) fn http2(global: &model::Global, side: &str) -> h2::Limits {
     }
 }
 
-/// Servers that lines of `acl` refer to, whether a rule uses them or not.
+/// Returns the servers referenced by `acl` lines, whether or not a rule uses the ACL.
 fn referred_by_acls(config: &Config) -> Vec<(String, String)> {
     let named = |proxy: &model::Proxy| {
         let calls = proxy.acls.iter().map(|acl| acl.test.expr.fetch.clone());
@@ -285,7 +289,7 @@ fn referred_by_acls(config: &Config) -> Vec<(String, String)> {
     config.proxies.iter().flat_map(named).collect()
 }
 
-/// Most pipes for splicing.
+/// Returns the maximum number of pipes for splicing.
 fn pipes(global: &model::Global, options: &Options<'_>) -> u32 {
     if global.nosplice {
         return 0;
@@ -294,7 +298,7 @@ fn pipes(global: &model::Global, options: &Options<'_>) -> u32 {
     u32::try_from(pipes).unwrap_or(u32::MAX)
 }
 
-/// Compiles an optional condition. `Err`: it is wrong, which has been recorded.
+/// Compiles an optional condition. On `Err`, the diagnostic has already been recorded in `context`.
 pub(crate) fn condition(
     condition: Option<&model::Condition>,
     context: &mut Context<'_>,
@@ -319,17 +323,17 @@ struct Compiler {
     tables: Arc<Tables>,
     cases: Option<Arc<Cases>>,
     references: Arc<References>,
-    /// Certificates, and what else TLS has read.
+    /// The loaded certificates and other TLS files.
     store: Arc<Store>,
-    /// Files of servers' states.
+    /// Cache of loaded server state files, by path.
     states: HashMap<PathBuf, saved::File>,
-    /// Servers that begin in a state that a file says.
+    /// Servers whose initial state comes from a server state file.
     saved: Vec<(Saved, Arc<Server>)>,
-    /// A server's name has no address.
+    /// Whether any server hostname failed to resolve.
     unresolved: bool,
-    /// Names of servers that expressions refer to.
+    /// Backend and server names referenced by expressions.
     referred: Vec<(String, String)>,
-    /// Leave to listen on addresses that are not always this node's.
+    /// Listen leases for the VIPs.
     permits: Permits,
     ids: Ids,
 }
@@ -345,7 +349,7 @@ impl Compiler {
         sections
     }
 
-    /// Compiles the settings for lb's own requests.
+    /// Compiles the settings of lb's internal HTTP client.
     fn http_client(&mut self, config: &Config, options: &Options<'_>) -> Arc<crate::http_client::Settings> {
         let mut context = Context::new(config, None);
         context.read = Some(options.world);
@@ -355,7 +359,7 @@ impl Compiler {
         Arc::new(settings)
     }
 
-    /// Compiles the servers of rings.
+    /// Compiles the `server` lines of `ring` sections.
     fn outlets(&mut self, config: &Config, options: &Options<'_>) -> Vec<Arc<Outlet>> {
         let mut context = Context::new(config, None);
         context.read = Some(options.world);
@@ -366,7 +370,7 @@ impl Compiler {
         outlets
     }
 
-    /// Header names in the case that `h1-case-adjust` lines and their file want.
+    /// Collects the header spellings from `h1-case-adjust` and `h1-case-adjust-file`.
     fn cases(&mut self, config: &Config, options: &Options<'_>) -> Option<Arc<Cases>> {
         let mut names: Vec<String> = config.global.header_cases.clone();
         if let Some((file, place)) = &config.global.header_case_file {
@@ -407,7 +411,8 @@ impl Compiler {
         sections.into_iter().map(|(section, _)| section).collect()
     }
 
-    /// Compiles a proxy of that number, to which frontends may bring `reach` connections.
+    /// Compiles one proxy. `reach` is the maximum number of connections that frontends can send to
+    /// it.
     fn proxy(
         &mut self,
         config: &Config,
@@ -476,7 +481,8 @@ impl Compiler {
         self.saved.append(&mut context.saved);
     }
 
-    /// The servers that something of the configuration refers to.
+    /// Returns the UIDs of servers that the configuration references, which therefore cannot be
+    /// deleted.
     fn pinned(&self, follows: &Follows) -> HashSet<usize> {
         let mut pinned: HashSet<usize> = follows.iter().map(|(_, leader)| leader.uid).collect();
         for backend in &self.backends {
@@ -489,7 +495,7 @@ impl Compiler {
         pinned
     }
 
-    /// The names of backends that something of the configuration refers to.
+    /// Returns the names of backends that the configuration references.
     fn named(&self) -> HashSet<String> {
         let fixed = |frontend: &Arc<Frontend>| {
             let rules = frontend.switching.iter().filter_map(|switch| match &switch.target {
@@ -503,7 +509,7 @@ impl Compiler {
         self.frontends.iter().flat_map(fixed).chain(referred).collect()
     }
 
-    /// Sets the backends that frontends name; gives the servers that others follow.
+    /// Links frontends to their backends. Returns the `track` relations between servers.
     fn link(&mut self, config: &Config) -> Follows {
         self.backends.iter().for_each(|backend| check::tie(backend));
         let (follows, errors) = check::follows(config, &self.backends);
@@ -522,7 +528,7 @@ impl Compiler {
             let proxy =
                 config.proxies.iter().find(|proxy| proxy.kind.is_frontend() && proxy.name == frontend.name);
             let named = proxy.and_then(|proxy| proxy.default_backend.as_ref()).map(|(name, _)| name.as_str());
-            // A `listen` section without one is its own.
+            // Without `default_backend`, a `listen` section is its own backend.
             let default = named.unwrap_or(&frontend.name);
             if let Some(backend) = by_name.get(default) {
                 let _ = frontend.default_backend.set(Arc::clone(backend));

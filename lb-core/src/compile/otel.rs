@@ -1,4 +1,4 @@
-//! `filter opentelemetry` lines of a proxy, with the files that say where spans go.
+//! Compiles a proxy's `filter opentelemetry` lines and their exporter configuration files.
 
 use super::Context;
 use crate::log::{Identity, Logger, resolve};
@@ -9,7 +9,7 @@ use haproxy_cfg_parser::Severity;
 use haproxy_cfg_parser::model::{self, Mode, Otel, OtelOther, Place, Proxy};
 use std::sync::Arc;
 
-/// Compiles the filters; what is wrong with them and their files is recorded.
+/// Compiles the proxy's OpenTelemetry filters, recording diagnostics for them and their files.
 pub(super) fn filters<'a>(proxy: &'a Proxy, context: &mut Context<'a>) -> Box<[Arc<Filter>]> {
     proxy.otel.iter().filter_map(|line| filter(proxy, line, context)).map(Arc::new).collect()
 }
@@ -47,7 +47,7 @@ fn filter<'a>(proxy: &'a Proxy, line: &'a Otel, context: &mut Context<'a>) -> Op
     Some(Filter::compile(line, setup, connector, logger, context))
 }
 
-/// Tells of what is about no trace.
+/// Reports the filter's directives that are unrelated to tracing, which lb ignores or rejects.
 fn others(line: &Otel, context: &mut Context<'_>) {
     for (other, place) in &line.others {
         let text = match other {
@@ -74,7 +74,8 @@ fn others(line: &Otel, context: &mut Context<'_>) {
     }
 }
 
-/// How the collector is spoken to by TLS, if it is. The outer none: it cannot be, which is recorded.
+/// Builds the TLS connector for the collector. Returns `Some(None)` if TLS is not used, and `None`
+/// after recording an error.
 fn connector(setup: &Setup, line: &Otel, context: &mut Context<'_>) -> Option<Option<Arc<Connector>>> {
     let Exporter::Http(http) = &setup.exporter else { return Some(None) };
     if !http.url.starts_with("https:") {

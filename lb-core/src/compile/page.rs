@@ -1,4 +1,4 @@
-//! From `stats` lines to the statistics page.
+//! Compiles `stats` directives into a statistics page.
 
 use super::{Context, condition};
 use crate::proxy::{DEFAULT_REALM, DEFAULT_URI, Page};
@@ -8,7 +8,8 @@ use haproxy_cfg_parser::may_serve_http;
 use haproxy_cfg_parser::model::{self, ProxyKind};
 use std::sync::Arc;
 
-/// Compiles the page of a proxy; none where it has none. In a `listen` section it is the frontend's.
+/// Compiles a proxy's statistics page, if it has one. In a `listen` section, the frontend side owns
+/// it.
 pub(super) fn page(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Arc<Page>> {
     let lines = proxy.stats.as_ref().filter(|_| may_serve_http(proxy, context.config))?;
     let place = match proxy.kind {
@@ -17,7 +18,7 @@ pub(super) fn page(proxy: &model::Proxy, context: &mut Context<'_>) -> Option<Ar
     };
     let admin = lines.admin.iter();
     let admin = admin.filter_map(|one| condition(Some(one), context, place).ok().flatten()).collect();
-    // `.` is the proxy itself.
+    // In `stats scope`, `.` means the current proxy.
     let own = |name: &String| if name == "." { proxy.name.clone() } else { name.clone() };
     Some(Arc::new(Page {
         uri: lines.uri.clone().unwrap_or_else(|| DEFAULT_URI.to_owned()),

@@ -1,4 +1,4 @@
-//! `peers` sections: who is in them, which tables they share, and where this process listens for the others.
+//! Compiles `peers` sections: their members, their shared tables and the local listener.
 
 use super::{Context, Options, server_address, tls, way};
 use crate::connect::Way;
@@ -8,7 +8,8 @@ use crate::table::Tables;
 use haproxy_cfg_parser::model::{self, Bind, Config};
 use std::sync::Arc;
 
-/// The sections that this process is in, each with the line that it listens by; one that says what it said goes on.
+/// Compiles the `peers` sections that include this process, each with its `bind` line. An unchanged
+/// section is reused across a reload.
 pub(super) fn sections(
     config: &Config,
     tables: &Tables,
@@ -17,7 +18,7 @@ pub(super) fn sections(
 ) -> Vec<(Arc<Section>, Option<Bind>)> {
     let local = peers::local(config);
     let mut sections = Vec::new();
-    // The parser has said that others are left out.
+    // The parser has already warned about sections without the local peer.
     for peers in peers::joined(config) {
         let Some(own) = peers.peers.iter().find(|peer| peer.name == local) else { continue };
         let bind = peers.bind.clone().or_else(|| own_line(own, &peers.default_bind));
@@ -47,7 +48,7 @@ pub(super) fn sections(
     sections
 }
 
-/// Where a line `peer` of this process has it listen.
+/// Synthesises the `bind` line implied by the local `peer` line.
 fn own_line(own: &model::Peer, defaults: &model::BindOptions) -> Option<Bind> {
     let address = own.address.clone().filter(|_| own.listens)?;
     Some(Bind {
@@ -65,7 +66,8 @@ fn peer(
     context: &mut Context<'_>,
 ) -> Option<Peer> {
     let is_own = line.name == local;
-    // A successor listens where this process does.
+    // The local peer's address is the listening address, where the next process listens after a
+    // reload.
     let address = match is_own {
         true => bind.and_then(|bind| bind.addresses.first()).map(|(address, _)| address),
         false => line.address.as_ref(),
@@ -77,7 +79,7 @@ fn peer(
     });
     match found {
         Ok(peer) => Some(peer),
-        // A descriptor leads to nobody else.
+        // The local address may be a file descriptor, which cannot be connected to.
         Err(_) if is_own => Some(Peer::new(line.name.clone(), None, (Way::default(), None), 0)),
         Err(reason) => {
             context.error(&line.place, format!("'peer {}' : {reason}.", line.name));

@@ -1,11 +1,12 @@
-//! How many connections frontends may bring to each backend, for a `fullconn` that the file does not have (manual 4.2
-//! "fullconn").
+//! Computes how many connections frontends can send to each backend, from which the default
+//! `fullconn` is derived (manual 4.2 "fullconn").
 
 use super::Options;
 use haproxy_cfg_parser::model::{Config, FormatPart, Proxy};
 use std::collections::{HashMap, HashSet};
 
-/// The sum of `maxconn` of the frontends that name a backend, by its name. Names that requests compute do not count.
+/// Returns, per backend name, the sum of `maxconn` over the frontends that reference it. Dynamic
+/// `use_backend` names are not counted.
 pub(super) fn reach<'c>(config: &'c Config, options: &Options<'_>) -> HashMap<&'c str, u64> {
     let mut reach: HashMap<&str, u64> = HashMap::new();
     for proxy in config.proxies.iter().filter(|proxy| proxy.kind.is_frontend() && !proxy.disabled) {
@@ -18,7 +19,7 @@ pub(super) fn reach<'c>(config: &'c Config, options: &Options<'_>) -> HashMap<&'
     reach
 }
 
-/// The backends that a frontend names.
+/// Returns the backends that a frontend references by a static name.
 fn targets(proxy: &Proxy) -> HashSet<&str> {
     let itself = proxy.kind.is_backend().then_some(proxy.name.as_str());
     let default = proxy.default_backend.as_ref().map(|(name, _)| name.as_str()).or(itself);
@@ -35,7 +36,7 @@ mod tests {
 
     use crate::testing::plan;
 
-    /// Limits that haproxy 2.6.12 shows for the same file.
+    /// Expected limits were recorded from HAProxy 2.6.12 with the same configuration.
     #[test]
     fn fullconn_is_haproxys() {
         let text = "defaults\n mode http\n timeout client 1s\n timeout connect 1s\n timeout server 1s\n\

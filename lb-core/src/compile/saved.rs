@@ -1,5 +1,6 @@
-//! Server states that an earlier process left in a file (manual 5.2 "init-addr", 4.2 "load-server-state-from-file";
-//! the management guide's "show servers state" has the format), and its counters.
+//! Loads the server states and counters saved by a previous process (manual 5.2 "init-addr", 4.2
+//! "load-server-state-from-file"). The management guide describes the format under "show servers
+//! state".
 
 use super::{Options, Plan};
 use crate::plan::{Saved, States};
@@ -9,17 +10,17 @@ use haproxy_cfg_parser::{Diagnostic, Severity, World};
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
 
-/// What a file says, by backend.
+/// The contents of a server state file, keyed by backend name.
 pub(super) type File = HashMap<String, States>;
 
-/// Why a file is not used.
+/// An error in a server state file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     Version,
     Line(usize),
 }
 
-/// Reads a file's text, up to the first line that is wrong.
+/// Parses a server state file, stopping at the first invalid line.
 fn read(text: &str) -> (File, Option<Fault>) {
     let mut states = File::new();
     let mut lines = text.lines().enumerate();
@@ -56,7 +57,8 @@ fn saved(line: &str) -> Option<(String, String, Saved)> {
     Some((backend.to_owned(), server.to_owned(), saved))
 }
 
-/// The states for the servers of a proxy, and what is wrong with the file. Files are read once.
+/// Returns the saved states of a proxy's servers and any diagnostic about the file. `files` caches
+/// each file so that it is read once.
 pub(super) fn load<'a>(
     config: &Config,
     proxy: &Proxy,
@@ -82,7 +84,7 @@ pub(super) fn load<'a>(
             let reason = std::io::Error::from_raw_os_error(error.raw_os_error().unwrap_or(libc::EIO));
             let reason = reason.to_string();
             let reason = reason.split(" (os error").next().unwrap_or_default();
-            // There is none before the first has been saved.
+            // A missing file is normal before the state has been saved for the first time.
             let missing = error.kind() == std::io::ErrorKind::NotFound;
             let severity = if missing { Severity::Notice } else { Severity::Warning };
             wrong = Some((severity, format!("config: Can't open {scope} '{shown}': {reason}")));
@@ -103,7 +105,8 @@ pub(super) fn load<'a>(
     (states.get(&proxy.name), wrong)
 }
 
-/// Sets counters of what is new as the file that an earlier process left says (manual 3.1 "stats-file"); what is wrong with it.
+/// Preloads the counters of new objects from the `stats-file` (manual 3.1) and returns any
+/// warnings.
 pub(super) fn counters(plan: &Plan, options: &Options<'_>) -> Vec<Diagnostic> {
     let Some(path) = plan.config.global.stats_file.as_deref() else { return Vec::new() };
     let wrong = match options.world.read(Path::new(path)) {
@@ -123,7 +126,7 @@ mod tests {
     use super::*;
     use crate::server::testing::servers;
 
-    /// Read off haproxy 3.2.
+    /// Expected states were recorded from HAProxy 3.2.
     #[test]
     fn states_go_on_where_the_configuration_says_the_same() {
         for (disabled, saved, state) in [
@@ -132,7 +135,7 @@ mod tests {
             (false, "3 0", (3, 0)),
             (false, "0 1", (0, 1)),
             (false, "2 8", (2, 8)),
-            // The server was disabled when the file was saved.
+            // The server was disabled in the configuration when the state was saved.
             (false, "2 4", (2, 0)),
             (false, "0 5", (2, 0)),
             (false, "2 12", (2, 8)),

@@ -1,12 +1,12 @@
-//! A number for each part of a configuration, by which the nodes of a cluster compare their files.
+//! Per-section hashes with which cluster nodes compare their configurations.
 
 use super::Plan;
 use crate::plan::said;
 use haproxy_cfg_parser::model::ProxyKind;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// Each proxy section, and each file with patterns, by its name. Parts that each node has for itself do not count: where a proxy
-/// listens, and the nodes' names, which variables such as `$NODE` bring into a file.
+/// Returns the name and hash of each proxy section and pattern file. Node-specific parts are
+/// excluded: listening addresses, and node names introduced by variables such as `$NODE`.
 pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
     let nodes: Vec<&str> =
         plan.config.cluster.iter().flat_map(|cluster| &cluster.nodes).map(|node| &*node.name).collect();
@@ -25,7 +25,7 @@ pub fn sections(plan: &Plan) -> Vec<(String, u64)> {
     proxies.chain(lists).collect()
 }
 
-/// A text in which the names of nodes are all the same.
+/// Replaces every node name in `text` with the same placeholder.
 fn without_names(text: &str, nodes: &[&str]) -> String {
     let is_part = |c: char| c.is_alphanumeric() || matches!(c, '_' | '-');
     let mut alike = String::with_capacity(text.len());

@@ -1,4 +1,4 @@
-//! `proto`, `alpn` and `ws` of a server's line: which version of HTTP the server is spoken to in.
+//! Determines the HTTP version used towards a server from its `proto`, `alpn` and `ws` options.
 
 use super::{Context, http2};
 use crate::connect::Speech;
@@ -6,10 +6,10 @@ use crate::http::h2;
 use crate::tls::Protocols;
 use haproxy_cfg_parser::model::{Address, ServerLine};
 
-/// What the line says.
+/// Compiles the HTTP version settings of a `server` line.
 ///
 /// # Errors
-/// lb does not speak it.
+/// Fails if lb does not support the requested protocol.
 pub(super) fn speech(line: &ServerLine, context: &Context<'_>) -> Result<Speech, String> {
     let said =
         |name: &str| line.others.iter().rfind(|(known, _)| *known == name)?.1.first().map(String::as_str);
@@ -20,11 +20,11 @@ pub(super) fn speech(line: &ServerLine, context: &Context<'_>) -> Result<Speech,
         Some(other) => Err(format!("'{name}' : '{other}' is not supported by lb yet.")),
     };
     let is_reversed = matches!(&line.address, Address::Other(kind, _) if kind == "rhttp");
-    // Servers that connect themselves speak nothing else.
+    // Reverse HTTP always uses HTTP/2.
     let protocol = if is_reversed { Some(true) } else { read("proto")? };
     let negotiated = said("alpn").filter(|_| line.ssl && protocol.is_none());
     let offers = |name| negotiated.is_some_and(|list| list.split(',').any(|one| one == name));
-    // By itself a web socket goes by HTTP/1 wherever the server may choose that.
+    // By default, WebSocket uses HTTP/1.1 whenever ALPN offers it.
     let websockets = match said("ws") {
         Some("h1") => Some(false),
         Some("h2") => Some(true),

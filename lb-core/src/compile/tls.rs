@@ -1,4 +1,4 @@
-//! TLS of `bind` and `server` lines.
+//! Compiles the TLS settings of `bind` and `server` lines.
 
 use super::{Context, Options};
 use crate::sample::{Expr, Place};
@@ -17,14 +17,15 @@ pub(super) fn store(config: &Config, options: &Options<'_>, findings: &mut Vec<D
         context.problem(place.as_ref(), reason);
     }
     findings.append(&mut context.diagnostics);
-    // Tickets that other nodes can open are good beyond a reload.
+    // Keep the cluster's ticket key seeds so that session tickets remain valid across a reload.
     if let Some(seeds) = options.previous.and_then(|plan| plan.store.lines.seeds()) {
         store.seed(&seeds);
     }
     Arc::new(store)
 }
 
-/// A finding for each thing beside certificates that was left out.
+/// Converts the store's warnings, such as skipped companion files of certificates, into
+/// diagnostics.
 pub(super) fn remarks(store: &Store) -> Vec<Diagnostic> {
     let finding = |(severity, text)| Diagnostic {
         severity,
@@ -36,7 +37,8 @@ pub(super) fn remarks(store: &Store) -> Vec<Diagnostic> {
     store.remarks().into_iter().map(finding).collect()
 }
 
-/// The maker of TLS sessions for clients of a `bind` line; none without `ssl`, and where the line is wrong.
+/// Compiles the TLS endpoint of a `bind` line. Returns `None` without `ssl`, or after recording an
+/// error.
 pub(super) fn endpoint(
     line: &Bind,
     proxy: &Proxy,
@@ -81,10 +83,11 @@ pub(super) fn endpoint(
     None
 }
 
-/// The maker of TLS sessions to a server; none without `ssl` and `check-ssl`, and where no command may switch it on.
+/// Compiles the TLS connector of a server. Returns `None` if neither traffic nor checks use TLS and
+/// the runtime API cannot enable it.
 ///
 /// # Errors
-/// The server's line is wrong: why.
+/// Returns the reason why the `server` line is invalid.
 pub(super) fn connector(
     line: &ServerLine,
     proxy: &Proxy,
@@ -119,7 +122,7 @@ pub(super) fn connector(
     session(line, names, speaks_http, context).map(Some)
 }
 
-/// The host that a request is for.
+/// Compiles the expression that extracts the request's host, for `sni-auto`.
 fn host(line: &ServerLine, context: &mut Context<'_>) -> Option<Expr> {
     let expression = model::Expr {
         fetch: Call { name: "req.hdr", args: vec![Arg::Str("host".into())] },
@@ -130,7 +133,7 @@ fn host(line: &ServerLine, context: &mut Context<'_>) -> Option<Expr> {
     Expr::compile(&expression, context, Place::HttpRequestBackend)
 }
 
-/// The host that the line `option httpchk` names.
+/// Returns the hostname from the `Host` header of `option httpchk`, without the port.
 fn checked_host(kind: &CheckKind) -> Option<String> {
     let CheckKind::Http(Some(request)) = kind else { return None };
     let (_, value) = request.headers.iter().find(|(name, _)| name.eq_ignore_ascii_case("host"))?;
@@ -139,10 +142,10 @@ fn checked_host(kind: &CheckKind) -> Option<String> {
     Some(host[..port.unwrap_or(host.len())].to_ascii_lowercase())
 }
 
-/// The maker of a line's TLS sessions, which ask for one of `names`.
+/// Builds a TLS connector for a `server` line, which takes its SNI from `names`.
 ///
 /// # Errors
-/// The server's line is wrong: why.
+/// Returns the reason why the `server` line is invalid.
 pub(super) fn session(
     line: &ServerLine,
     names: Names,
@@ -159,7 +162,8 @@ pub(super) fn session(
     Ok(connector)
 }
 
-/// Tells the cause of what is wrong, where it stands on a second line, as a finding of its own, and returns the first line.
+/// Returns the first line of an error. Any further lines hold the cause and are recorded as a
+/// separate diagnostic.
 fn apart(reason: &str, context: &mut Context<'_>) -> String {
     let (first, cause) =
         reason.split_once('\n').map_or((reason, None), |(first, cause)| (first, Some(cause)));
@@ -169,7 +173,7 @@ fn apart(reason: &str, context: &mut Context<'_>) -> String {
     first.to_owned()
 }
 
-/// Some expression asks sessions for what they keep only then.
+/// Returns true if any expression needs TLS session data that is only captured on demand.
 fn keeps(context: &Context<'_>) -> bool {
     context.config.uses.first(|word| is_kept(word.name)).is_some()
 }

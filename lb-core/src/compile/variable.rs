@@ -1,4 +1,4 @@
-//! Values of variables that commands set (management guide 9.3 "set var").
+//! Evaluates the value of a `set var` command (management guide 9.3 "set var").
 
 use super::dynamic::{quoted, reason};
 use super::{Plan, supported};
@@ -6,11 +6,11 @@ use crate::plan::Variables;
 use crate::sample::{Sample, VarKey};
 use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};
 
-/// What words behind `set var NAME` stand for: an expression, or with `fmt` a format (management guide 9.3 "set var"). None:
-/// it has no value.
+/// Evaluates the arguments after `set var <name>` as an expression, or as a log format after `fmt`.
+/// Returns `None` if the result has no value.
 ///
 /// # Errors
-/// What is wrong, in HAProxy's words.
+/// Returns HAProxy's error message.
 pub(crate) fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Option<Sample<'static>>, String> {
     const NEITHER: &str = "Missing either 'expr', 'fmt' or expression.";
     let (keyword, words) = match words {
@@ -30,7 +30,8 @@ pub(crate) fn evaluate(plan: &Plan, name: &str, words: &[String]) -> Result<Opti
     let unmet = supported::check(&config);
     let mut all = found.iter().chain(&unmet).chain(&compiled);
     if let Some(finding) = all.find(|finding| finding.severity == Severity::Alert) {
-        // A command is named otherwise, and stands in no section.
+        // Reword the parser's message, which refers to the `set-var` directive and the `global`
+        // section.
         let text = reason(finding).replace("in the global section.", "here.");
         let keyword = format!("'{keyword}': cannot set");
         return Err(text.replace(&keyword, "'set var': cannot set"));

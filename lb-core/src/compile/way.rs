@@ -1,4 +1,4 @@
-//! How connections to a server are made, and what their PROXY header says: from its line.
+//! Compiles the transport options and PROXY protocol TLVs of a `server` line.
 
 use super::Context;
 use super::server_address;
@@ -11,10 +11,10 @@ use crate::tls::{Names, Spoken};
 use haproxy_cfg_parser::model::{Arg, Global, ServerLine};
 use std::time::Duration;
 
-/// The way to a server.
+/// Compiles the transport options of a server, except TLS and the pool name.
 ///
 /// # Errors
-/// What of its line lb does not do, or what leads nowhere.
+/// Fails if an option is unsupported or an address is invalid.
 pub(super) fn way(line: &ServerLine, context: &Context<'_>) -> Result<Way, String> {
     let source = match &line.source {
         Some(source) => Source::new(source).map_err(|reason| format!("'source' : {reason}."))?,
@@ -39,10 +39,11 @@ pub(super) fn way(line: &ServerLine, context: &Context<'_>) -> Result<Way, Strin
     })
 }
 
-/// The way to a server of a ring, and the name that TLS asks for there, which no request can say.
+/// Compiles the transport options and SNI of a ring or peer server. The SNI must be constant
+/// because there is no request to derive it from.
 ///
 /// # Errors
-/// What of its line lb does not do, or what leads nowhere.
+/// Fails if an option is unsupported or an address is invalid.
 pub(super) fn of_ring(line: &ServerLine, context: &mut Context<'_>) -> Result<(Way, Option<String>), String> {
     let name = fixed_name(line);
     if line.sni.is_some() && name.is_none() {
@@ -53,7 +54,7 @@ pub(super) fn of_ring(line: &ServerLine, context: &mut Context<'_>) -> Result<(W
     Ok((Way { tls, ..way(line, context)? }, name))
 }
 
-/// The name that TLS asks for where no request can say it; none: it would have to.
+/// Returns the server's SNI if it is a constant, written as `sni str(<name>)`.
 pub(crate) fn fixed_name(line: &ServerLine) -> Option<String> {
     let name = line.sni.as_ref()?;
     match (name.fetch.name, &name.fetch.args[..], &name.converters[..]) {
@@ -62,18 +63,19 @@ pub(crate) fn fixed_name(line: &ServerLine) -> Option<String> {
     }
 }
 
-/// The process gives root's rights away.
+/// Returns true if the process switches to a non-root user.
 fn drops_privileges(global: &Global) -> bool {
     let other = |name: &Option<String>| name.as_ref().is_some_and(|name| name != "root");
     other(&global.user) || global.uid.is_some_and(|uid| uid != 0)
 }
 
-/// The name by which connections are found again; none: the line says none, or there is an error.
+/// Compiles `pool-conn-name`, the key for reusing idle connections. Returns `None` if it is unset
+/// or invalid.
 pub(super) fn pool_name(line: &ServerLine, context: &mut Context<'_>) -> Option<Expr> {
     Expr::compile(line.pool_name.as_ref()?, context, Place::HttpRequestBackend)
 }
 
-/// Further values of the PROXY header; none, and an error, if one cannot be made.
+/// Compiles the custom TLVs of the PROXY header. Returns `None` after recording an error.
 pub(super) fn tlvs(line: &ServerLine, context: &mut Context<'_>) -> Option<Vec<(u8, Format)>> {
     let mut format = |(kind, text): &(u8, _)| {
         Some((*kind, Format::styled(text, context, Place::HttpRequestBackend, Style::Plain)?))

@@ -1,11 +1,12 @@
-//! Where addresses of a file lead.
+//! Converts configured addresses into server addresses.
 
 use super::Context;
 use crate::server::ServerAddress;
 use haproxy_cfg_parser::model::{Address, Host};
 use std::net::SocketAddr;
 
-/// Where an address leads; a name is resolved now. The error says why it leads nowhere.
+/// Converts a configured address, resolving a hostname immediately. Fails if it cannot be resolved
+/// or is unsupported.
 pub(crate) fn server_address(address: &Address, context: &Context<'_>) -> Result<ServerAddress, String> {
     match address {
         Address::Inet { host: Host::Name(name), ports, .. } => {
@@ -16,7 +17,7 @@ pub(crate) fn server_address(address: &Address, context: &Context<'_>) -> Result
     }
 }
 
-/// Where an address leads that is no name.
+/// Converts a configured address that is not a hostname.
 pub(crate) fn literal_address(address: &Address) -> Result<ServerAddress, String> {
     match address {
         Address::Inet { host: Host::Ip(ip), ports, .. } => {

@@ -1,4 +1,4 @@
-//! What compiling one section may look at, and where its errors go.
+//! The compilation context of a configuration section.
 
 use super::{Directory, Saved, States};
 use crate::acl::{Acl, References};
@@ -20,62 +20,63 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-/// What compiling one section may look at, and where its errors go.
+/// The inputs available while compiling one section, and the diagnostics collected for it.
 pub struct Context<'a> {
     /// The whole configuration.
     pub config: &'a model::Config,
-    /// ACLs of the section, by name; several of one name are alternatives.
+    /// The section's ACLs by name. ACLs with the same name are ORed together.
     pub acls: HashMap<&'a str, Vec<&'a model::Acl>>,
-    /// The proxy being compiled; none for process-wide rules.
+    /// The proxy being compiled, or `None` for process-wide rules.
     pub proxy: Option<&'a model::Proxy>,
-    /// The proxies of the plan, to be filled when all are compiled.
+    /// Lookup table of the plan's proxies, filled after all of them are compiled.
     pub directory: Arc<Directory>,
-    /// ACLs of the section that have been compiled already, by name and the place of their use.
+    /// Cache of the section's compiled ACLs, keyed by name and the processing stage at which they
+    /// are used.
     pub compiled_acls: HashMap<(String, Place), Vec<Arc<Acl>>>,
     /// Capture slots of the section's requests.
     pub request_captures: Vec<(Option<HeaderKey>, usize)>,
     /// Capture slots of the section's responses.
     pub response_captures: Vec<(Option<HeaderKey>, usize)>,
-    /// `resolvers` sections.
+    /// The compiled `resolvers` sections.
     pub resolvers: Vec<Arc<Resolvers>>,
-    /// Rings that logs may go to.
+    /// The rings available as log targets.
     pub rings: Vec<Arc<Ring>>,
-    /// Header names in the case that old programs want.
+    /// Header name spellings from `h1-case-adjust`.
     pub cases: Option<Arc<Cases>>,
-    /// Caches.
+    /// The compiled `cache` sections.
     pub caches: Vec<Arc<Cache>>,
     /// `filter opentelemetry` lines of the section.
     pub filters: Box<[Arc<Filter>]>,
-    /// Stick tables.
+    /// The plan's stick tables.
     pub tables: Arc<Tables>,
-    /// Lists of patterns.
+    /// The plan's maps and ACL pattern lists.
     pub references: Arc<References>,
-    /// Certificates, and what else TLS has read.
+    /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
-    /// Where the expression stands that is being compiled.
+    /// The location of the expression being compiled.
     pub here: model::Place,
-    /// What a file says of the servers of the section.
+    /// The saved states of this section's servers, from the server state file.
     pub states: States,
-    /// Servers that begin in a state that a file says.
+    /// Servers whose initial state comes from the server state file.
     pub saved: Vec<(Saved, Arc<Server>)>,
-    /// Connections that frontends may bring to the proxy.
+    /// Maximum number of connections that frontends can send to this proxy.
     pub reach: u64,
-    /// A server's name has no address, and its line does not allow for that.
+    /// Whether a server's hostname failed to resolve and `init-addr` has no fallback.
     pub unresolved: bool,
-    /// An expression of a `mode tcp` section reads an HTTP request.
+    /// Whether an expression in a `mode tcp` section reads the HTTP request.
     pub reads_http: bool,
-    /// Servers that expressions refer to, by the names of backend and server.
+    /// Backend and server names referenced by expressions.
     pub referred: Vec<(String, String)>,
-    /// Some expression asks which rule came last; found when first asked for.
+    /// Whether any expression uses a `last_rule_*` fetch. Computed on first use.
     pub tells_rules: Option<bool>,
-    /// Where files are read, and names looked up, that lines name; none: the system.
+    /// The environment for reading files and resolving hostnames. `None` means the real system.
     pub read: Option<&'a dyn World>,
-    /// Findings so far.
+    /// The diagnostics recorded so far.
     pub diagnostics: Vec<Diagnostic>,
 }
 
 impl<'a> Context<'a> {
-    /// A context for one proxy.
+    /// Creates a context for `proxy`, or for process-wide rules if it is `None`.
     pub fn new(config: &'a model::Config, proxy: Option<&'a model::Proxy>) -> Self {
         let mut acls: HashMap<&str, Vec<&model::Acl>> = HashMap::new();
         for acl in proxy.iter().flat_map(|proxy| &proxy.acls) {
@@ -110,31 +111,31 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Some expression asks which rule came last (`last_rule_file`, `last_rule_line`).
+    /// Returns true if any expression uses `last_rule_file` or `last_rule_line`.
     pub fn tells_rules(&mut self) -> bool {
         let asked = || self.config.uses.first(|word| word.name.starts_with("last_rule_")).is_some();
         *self.tells_rules.get_or_insert_with(asked)
     }
 
-    /// Some expression uses a fetch whose name begins so.
+    /// Returns true if the configuration uses a fetch whose name starts with `beginning`.
     pub fn asks_any(&self, beginning: &str) -> bool {
         self.config.uses.first(|word| word.name.starts_with(beginning)).is_some()
     }
 
-    /// Some expression asks the kernel about a client's connection.
+    /// Returns true if any expression queries the kernel about the client connection.
     pub fn asks_kernel(&self) -> bool {
         self.config.uses.first(|word| crate::sample::fetch::asks_kernel(word.name)).is_some()
     }
 
-    /// The bytes of a file.
+    /// Reads a file referenced by the configuration.
     ///
     /// # Errors
-    /// The system's.
+    /// Returns the underlying I/O error.
     pub fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
         self.read.map_or_else(|| std::fs::read(path), |world| world.read(path))
     }
 
-    /// The first address of a host name, IPv4 before IPv6 as in HAProxy.
+    /// Resolves a hostname to its first address, preferring IPv4 as HAProxy does.
     pub fn address(&self, host: &str) -> Option<IpAddr> {
         let found = match self.read {
             Some(world) => world.addresses(host),
@@ -143,17 +144,18 @@ impl<'a> Context<'a> {
         found.ok()?.into_iter().min_by_key(IpAddr::is_ipv6)
     }
 
-    /// Records an error; `message` is complete but for its place, which is put before it as HAProxy does.
+    /// Records an error, prefixing `message` with its location in HAProxy's format.
     pub fn error(&mut self, place: &model::Place, message: impl std::fmt::Display) {
         self.report(Severity::Alert, place, message);
     }
 
-    /// Records a warning; `message` as for [`Self::error`].
+    /// Records a warning, formatted like [`Self::error`].
     pub fn warning(&mut self, place: &model::Place, message: impl std::fmt::Display) {
         self.report(Severity::Warning, place, message);
     }
 
-    /// Records a finding made after the files were read, which HAProxy words without `config : parsing`.
+    /// Records a diagnostic from after the parsing phase, which HAProxy prints without the
+    /// `config : parsing` prefix.
     pub fn found(&mut self, severity: Severity, place: &model::Place, message: impl std::fmt::Display) {
         self.diagnostics.push(Diagnostic {
             severity,
@@ -164,7 +166,7 @@ impl<'a> Context<'a> {
         });
     }
 
-    /// Records an error whose message names no place.
+    /// Records an error without a location.
     pub fn alert(&mut self, message: String) {
         self.diagnostics.push(Diagnostic {
             severity: Severity::Alert,
@@ -175,7 +177,7 @@ impl<'a> Context<'a> {
         });
     }
 
-    /// Records an error of something that may stand on no line of its own.
+    /// Records an error whose location may be unknown.
     pub fn problem(&mut self, place: Option<&model::Place>, message: impl std::fmt::Display) {
         match place {
             Some(place) => self.error(place, message),
@@ -200,7 +202,7 @@ impl<'a> Context<'a> {
     }
 }
 
-/// The slots of `capture` and `declare capture` lines and of rules, in order.
+/// Compiles the capture slots declared by `capture`, `declare capture` and rules, in order.
 fn captures(slots: &[model::CaptureSlot]) -> Vec<(Option<HeaderKey>, usize)> {
     slots
         .iter()

@@ -1,4 +1,4 @@
-//! The plan that runs, as a traffic thread knows it, and work that ends with plans that reloads have left.
+//! Each traffic thread's view of the active plan, and cancellation of work on replaced plans.
 
 use super::Plan;
 use crate::clock;
@@ -10,21 +10,22 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// The plan that runs, with a copy that is compared rather than counted at each look.
+/// A cached handle to the active plan. Reading it compares a pointer instead of updating the
+/// reference count.
 type Running = Cache<Arc<ArcSwap<Plan>>, Arc<Plan>>;
 
 thread_local! {
     static PLAN: RefCell<Option<Running>> = const { RefCell::new(None) };
-    /// Work on plans before this generation is over: its `hard-stop-after` has passed.
+    /// Work on plans older than this generation must end because `hard-stop-after` has expired.
     static ENDED: Cell<u64> = const { Cell::new(0) };
 }
 
-/// Says where the calling thread finds the plan that runs.
+/// Sets the source from which the calling thread loads the active plan.
 pub(crate) fn follow(plan: Arc<ArcSwap<Plan>>) {
     PLAN.set(Some(Cache::new(plan)));
 }
 
-/// Says that work on plans before that generation is over; false: that has been said before.
+/// Marks work on plans older than `generation` as ended. Returns false if it was already marked.
 pub(crate) fn end_before(generation: u64) -> bool {
     let is_news = generation > ENDED.get();
     if is_news {
@@ -38,12 +39,13 @@ pub(crate) fn has_ended(generation: u64) -> bool {
     generation < ENDED.get()
 }
 
-/// The plan that this thread's new connections take; none outside traffic threads. The thread lets go of the one before.
+/// Returns the active plan and releases this thread's cached previous one. Returns `None` outside
+/// traffic threads.
 pub(crate) fn plan() -> Option<Arc<Plan>> {
     PLAN.with_borrow_mut(|plan| plan.as_mut().map(|plan| Arc::clone(plan.load())))
 }
 
-/// Replaces a plan that a reload has left behind by the one that runs; true: it was another.
+/// Updates `plan` to the active plan. Returns true if it changed.
 #[inline]
 pub fn refresh(plan: &mut Arc<Plan>) -> bool {
     refresh_unless(plan, || false)
@@ -63,15 +65,16 @@ pub(crate) fn refresh_unless(plan: &mut Arc<Plan>, is_pinned: impl FnOnce() -> b
     })
 }
 
-/// Does something that belongs to a plan of that generation, and to a tenure of an address that is not always this
-/// node's; none: it was ended, long after a reload had left the plan, or since the address is another's now.
-// No `async fn`, which would keep the work twice.
+/// Runs `work` for a plan `generation` and an optional VIP lease term. Returns `None` if it is
+/// cancelled because `hard-stop-after` expired for that plan or the lease term ended.
+// Not an `async fn`, which would store `work` twice in the future.
 pub fn on_plan<T>(
     generation: u64,
     tenure: Option<&Tenure>,
     mut work: impl Future<Output = T> + Unpin,
 ) -> impl Future<Output = Option<T>> {
-    // Before each step, too: this process may have been stopped for long.
+    // Check the lease before each poll too, since the process may have been suspended for a long
+    // time.
     let is_over = move || tenure.is_some_and(Tenure::is_over);
     poll_fn(move |cx| match () {
         () if is_over() => Poll::Ready(None),

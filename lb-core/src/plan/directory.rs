@@ -1,12 +1,13 @@
-//! Proxies by name, for expressions that ask about another section.
+//! Lookup of proxies by name, for expressions that reference another section.
 
 use crate::proxy::{Backend, Backends, Frontend};
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock, Weak};
 
-/// The proxies of a plan. It is filled once all of them are compiled; what they compiled before holds it already.
+/// A plan's proxies by name. Expressions hold a reference to it during compilation, and it is
+/// filled once all proxies are compiled.
 ///
-/// The directory does not keep proxies alive: they hold it.
+/// It stores weak references because the proxies own it.
 #[derive(Debug, Default)]
 pub struct Directory {
     frontends: OnceLock<HashMap<String, Weak<Frontend>>>,
@@ -14,19 +15,19 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// Says which proxies there are; only the first call counts.
+    /// Registers the plan's proxies. Only the first call has an effect.
     pub fn fill(&self, frontends: &[Arc<Frontend>], backends: &Arc<Backends>) {
         let frontends = frontends.iter().map(|one| (one.name.clone(), Arc::downgrade(one)));
         let _ = self.frontends.set(frontends.collect());
         let _ = self.backends.set(Arc::downgrade(backends));
     }
 
-    /// A frontend.
+    /// Returns the frontend called `name`.
     pub fn frontend(&self, name: &str) -> Option<Arc<Frontend>> {
         self.frontends.get()?.get(name)?.upgrade()
     }
 
-    /// Reads something of a backend.
+    /// Calls `read` on the backend called `name`, if it exists.
     pub fn read_backend<T>(&self, name: &str, read: impl FnOnce(&Backend) -> T) -> Option<T> {
         self.backends.get()?.upgrade()?.load().named(name).map(|backend| read(backend))
     }

@@ -1,9 +1,9 @@
-//! Numbers that stand for what lines of a file say, by which two versions of a file are compared.
+//! Hashes of configuration values, used to compare two versions of a configuration.
 
 use std::fmt::Debug;
 use xxhash_rust::xxh3::xxh3_64;
 
-/// What lines of a file say, whatever their place there.
+/// Returns the `Debug` representation of configuration values with their source locations removed.
 pub(crate) fn said(lines: &impl Debug) -> String {
     let text = format!("{lines:?}");
     let mut parts = text.split("Place { ");
@@ -13,7 +13,7 @@ pub(crate) fn said(lines: &impl Debug) -> String {
     parts.fold(first, |said, part| said + &rest(part).unwrap_or_else(|| part.to_owned()))
 }
 
-/// A number that stands for what is [`said`], the same in every process.
+/// Hashes the location-independent text from [`said`]. The result is the same in every process.
 pub fn fingerprint(lines: &impl Debug) -> u64 {
     xxh3_64(said(lines).as_bytes())
 }

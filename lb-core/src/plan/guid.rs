@@ -1,5 +1,5 @@
-//! Names of proxies, listeners and servers that stay when they are called otherwise: `guid`, and `guid-prefix` of `bind`
-//! lines (manual 4.2, 5.1 and 5.2, since HAProxy 3.0).
+//! Stable identifiers of proxies, listeners and servers that survive renaming: `guid` and
+//! `guid-prefix` (manual 4.2, 5.1 and 5.2, since HAProxy 3.0).
 
 use super::Plan;
 use haproxy_cfg_parser::model::{Address, Bind, Config, Place, Proxy, ServerLine};
@@ -7,27 +7,28 @@ use haproxy_cfg_parser::{Diagnostic, Severity};
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-/// Most bytes of one.
+/// Maximum length of a GUID in bytes.
 const LONGEST: usize = 127;
 
-/// That of a proxy.
+/// Returns a proxy's GUID, if it has one.
 pub(crate) fn of_proxy(proxy: &Proxy) -> Option<&str> {
     let (_, words, _) = proxy.others.iter().rfind(|(name, ..)| *name == "guid")?;
     words.first().map(String::as_str)
 }
 
-/// Gives one to a proxy that no file has.
+/// Assigns a GUID to a proxy created at runtime.
 pub(crate) fn set(proxy: &mut Proxy, guid: &str) {
     proxy.others.push(("guid", vec![guid.to_owned()], proxy.place.clone()));
 }
 
-/// That of a server.
+/// Returns a server's GUID, if it has one.
 pub(crate) fn of_server(line: &ServerLine) -> Option<&str> {
     let (_, words) = line.others.iter().find(|(name, _)| *name == "guid")?;
     words.first().map(String::as_str)
 }
 
-/// The GUIDs of the listeners of a `bind` line: the prefix, and their number on the line, from 0.
+/// Returns the GUIDs of a `bind` line's listeners: the `guid-prefix` followed by a zero-based
+/// index.
 pub(crate) fn of_listeners(bind: &Bind) -> Vec<String> {
     let prefix = bind.options.others.iter().rfind(|(name, _)| *name == "guid-prefix");
     let Some(prefix) = prefix.and_then(|(_, words)| words.first()) else { return Vec::new() };
@@ -35,7 +36,7 @@ pub(crate) fn of_listeners(bind: &Bind) -> Vec<String> {
     (0..count).map(|number| format!("{prefix}-{number}")).collect()
 }
 
-/// How many listeners an address makes.
+/// Returns the number of listeners that an address expands to.
 fn listeners(address: &Address) -> usize {
     match address {
         Address::Inet { ports: (low, high), .. } => usize::from(high.saturating_sub(*low)) + 1,
@@ -43,7 +44,7 @@ fn listeners(address: &Address) -> usize {
     }
 }
 
-/// What is wrong with it.
+/// Returns an error message if `guid` is too long or contains an invalid character.
 pub(crate) fn fault(guid: &str) -> Option<String> {
     let is_good = |c: char| c.is_ascii_alphanumeric() || "_-.:".contains(c);
     if guid.len() > LONGEST {
@@ -52,7 +53,7 @@ pub(crate) fn fault(guid: &str) -> Option<String> {
     guid.chars().find(|c| !is_good(*c)).map(|c| format!("invalid character '{c}'"))
 }
 
-/// One that a line gives.
+/// A GUID declared in the configuration, with its owner and location.
 struct Claim<'a> {
     guid: String,
     owner: String,
@@ -60,7 +61,7 @@ struct Claim<'a> {
     keyword: String,
 }
 
-/// All that a configuration gives, in its order.
+/// Returns all GUIDs declared in the configuration, in order.
 fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
     config.proxies.iter().flat_map(|proxy| {
         let own = of_proxy(proxy).map(|guid| Claim {
@@ -82,7 +83,7 @@ fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
             })
         });
         let servers = proxy.servers.iter().filter_map(move |line| {
-            // Of a template's servers the first has it.
+            // Only the first server of a template gets the GUID.
             let name = line.names().into_iter().next()?;
             Some(Claim {
                 guid: of_server(line)?.to_owned(),
@@ -95,7 +96,7 @@ fn claims(config: &Config) -> impl Iterator<Item = Claim<'_>> {
     })
 }
 
-/// Findings for GUIDs that are wrong, and for those that are given twice.
+/// Reports invalid and duplicate GUIDs.
 pub(crate) fn check(config: &Config) -> Vec<Diagnostic> {
     let mut owners = HashMap::new();
     let wrong = |claim: Claim<'_>| {
@@ -118,10 +119,10 @@ pub(crate) fn check(config: &Config) -> Vec<Diagnostic> {
     claims(config).filter_map(wrong).collect()
 }
 
-/// Whether a server or a backend that a command adds may have it.
+/// Checks that `guid` can be assigned to a server or backend added at runtime.
 ///
 /// # Errors
-/// Why not.
+/// Fails if the GUID is invalid or already in use.
 pub(crate) fn is_free(plan: &Plan, guid: &str) -> Result<(), String> {
     let added = || {
         plan.backends.load().iter().find_map(|backend| {

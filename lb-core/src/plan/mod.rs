@@ -1,4 +1,4 @@
-//! What a configuration becomes: immutable, shared by all threads.
+//! The plan: a compiled configuration that is immutable and shared by all threads.
 
 mod address;
 mod context;
@@ -38,120 +38,122 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// Servers with those that they follow.
+/// Pairs of a tracking server and the server that it tracks.
 pub(crate) type Follows = Vec<(Arc<Server>, Arc<Server>)>;
 
 /// A compiled configuration.
 #[derive(Debug)]
 pub struct Plan {
-    /// Traffic threads.
+    /// Number of traffic threads.
     pub threads: usize,
-    /// `tune.bufsize`: bytes of each buffer, and the longest head.
+    /// Size of each buffer in bytes, which also limits the size of a message head (`tune.bufsize`).
     pub bufsize: usize,
-    /// `tune.maxrewrite`: bytes of a buffer kept free for rewriting a head.
+    /// Bytes of each buffer reserved for header rewrites (`tune.maxrewrite`).
     pub maxrewrite: usize,
-    /// Something looks at requests' bodies (`req.body` and its like): at what has come with the head, if nothing waits for more.
+    /// Whether any expression reads the request body (`req.body` and related fetches). Unless the
+    /// body is awaited, they see only the part that arrived with the head.
     pub shows_bodies: bool,
-    /// Something looks at responses' bodies (`res.body` and its like).
+    /// Whether any expression reads the response body (`res.body` and related fetches).
     pub shows_answers: bool,
-    /// `maxpipes`, else a quarter of the process's `maxconn`; 0 with `nosplice`.
+    /// Maximum number of splice pipes: `maxpipes`, by default a quarter of the global `maxconn`, or
+    /// 0 with `nosplice`.
     pub pipes: u32,
-    /// `tune.http.maxhdr`.
+    /// Maximum number of headers per message (`tune.http.maxhdr`).
     pub max_headers: usize,
-    /// What clients of HTTP/2 may do (`tune.h2.*`).
+    /// Limits for HTTP/2 clients (`tune.h2.*`).
     pub http2: h2::Limits,
-    /// Connections now, and the process's `maxconn`.
+    /// The process-wide connection count and its limit (`maxconn`).
     pub connections: Arc<Limit>,
-    /// Connections per second, and `maxconnrate`.
+    /// The connection rate and its limit (`maxconnrate`).
     pub connection_rate: RateLimit,
-    /// Sessions per second, and `maxsessrate`.
+    /// The session rate and its limit (`maxsessrate`).
     pub session_rate: RateLimit,
-    /// TLS connections of clients per second, and `maxsslrate`.
+    /// The rate of client TLS connections and its limit (`maxsslrate`).
     pub tls_rate: RateLimit,
-    /// Full handshakes per second, with clients and with servers: sessions that resumed no earlier one.
+    /// The rates of full, non-resumed TLS handshakes with clients and with servers.
     pub tls_keys: [RateLimit; 2],
-    /// `maxsslconn`: TLS sessions at once, with clients and servers; 0: no limit.
+    /// Maximum concurrent TLS sessions with clients and servers (`maxsslconn`), or 0 for unlimited.
     pub tls_max: u32,
-    /// The process's `maxconn` as the file, or the system, has it.
+    /// The global `maxconn` as configured or derived from system limits, without runtime changes.
     pub maxconn: u32,
-    /// Addresses to bind.
+    /// The addresses to bind, with their listeners.
     pub binds: Vec<BindSpec>,
     /// Frontends in file order.
     pub frontends: Vec<Arc<Frontend>>,
-    /// Backends.
+    /// All backends, including those added at runtime.
     pub backends: Arc<Backends>,
-    /// Lists of patterns, by their numbers.
+    /// Maps and ACL pattern lists, ordered by ID.
     pub references: Vec<Arc<Reference>>,
-    /// Certificates, and what else TLS has read.
+    /// The loaded certificates and other TLS files.
     pub store: Arc<Store>,
-    /// `acme` sections that certificates come from.
+    /// The compiled `acme` sections.
     pub acmes: Vec<Arc<acme::Section>>,
-    /// Caches.
+    /// The compiled `cache` sections.
     pub caches: Vec<Arc<Cache>>,
-    /// `peers` sections that this process is in.
+    /// The `peers` sections that include this process.
     pub peers: Vec<Arc<Section>>,
-    /// Stick tables, in the order of the file.
+    /// Stick tables in configuration order.
     pub tables: Arc<Tables>,
-    /// Messages that are kept in memory: `ring` sections, and the built-in one.
+    /// In-memory log buffers: the `ring` sections and the built-in rings.
     pub rings: Vec<Arc<Ring>>,
-    /// The servers that they send their lines to.
+    /// The servers to which rings forward their messages.
     pub outlets: Vec<Arc<Outlet>>,
-    /// `resolvers` sections.
+    /// The compiled `resolvers` sections.
     pub resolvers: Vec<Arc<Resolvers>>,
-    /// What holds for all health checks.
+    /// Settings shared by all health checks.
     pub checks: Settings,
-    /// The servers that follow others (`track`).
+    /// The `track` relations between servers.
     pub(crate) follows: Follows,
-    /// Settings for lb's own requests.
+    /// Settings of lb's internal HTTP client.
     pub(crate) http_client: Arc<crate::http_client::Settings>,
-    /// `set-var` lines.
+    /// The `set-var` lines of the `global` section.
     pub variables: Variables,
-    /// The configuration.
+    /// The configuration from which this plan was compiled.
     pub config: Arc<Config>,
-    /// Servers that begin in a state that a file says, until they have it.
+    /// States from server state files that have not yet been applied to their servers.
     pub(crate) saved: Mutex<Vec<(Saved, Arc<Server>)>>,
-    /// Servers, by their uid, that the configuration refers to, so that they cannot be deleted.
+    /// UIDs of servers that the configuration references, which therefore cannot be deleted.
     pub(crate) pinned: HashSet<usize>,
-    /// Names of backends that the configuration refers to, so that they cannot be deleted.
+    /// Names of backends that the configuration references, which therefore cannot be deleted.
     pub(crate) named: HashSet<String>,
     /// Proxies by name, for expressions.
     pub(crate) directory: Arc<Directory>,
-    /// Tells that commands have added or removed servers or backends.
+    /// Signalled when servers, backends or check targets change at runtime.
     pub(crate) revised: watch::Sender<()>,
-    /// Tells that commands have opened or closed entrances of frontends.
+    /// Signalled when a command enables, disables or shuts down a frontend.
     pub(crate) entrances: watch::Sender<()>,
-    /// Leave to listen on addresses that are not always this node's, those of the first group. It outlives plans.
+    /// The listen lease of the first VIP group. It survives reloads.
     pub permit: Permit,
-    /// The same for all groups of such addresses.
+    /// The listen leases of all VIP groups.
     pub permits: Permits,
-    /// How many plans there were before it.
+    /// Number of plans that preceded this one.
     pub generation: u64,
-    /// `hard-stop-after`: how long connections may go on that a stop, or a later plan, has left behind.
+    /// How long connections may outlive a soft stop or a reload (`hard-stop-after`).
     pub hard_stop_after: Option<Duration>,
 }
 
 impl Plan {
-    /// There are as many TLS sessions as there may be.
+    /// Returns true if the `maxsslconn` limit has been reached.
     pub(crate) fn is_full_of_tls(&self) -> bool {
         self.tls_max != 0 && crate::process::live().tls_now.load(Relaxed) >= self.tls_max
     }
 }
 
-/// An address to bind, and what accepts on it.
+/// An address to bind, with its listener.
 #[derive(Debug)]
 pub struct BindSpec {
-    /// `frontend` or `proxy`, as error messages say.
+    /// The section type for error messages, such as `frontend` or `proxy`.
     pub kind: &'static str,
     /// The frontend's name.
     pub proxy: String,
-    /// The address, of one port.
+    /// The address to bind, with a single port.
     pub address: Address,
-    /// Where the line stands.
+    /// The location of the `bind` line.
     pub place: Place,
-    /// The line's options.
+    /// The options of the `bind` line.
     pub options: BindOptions,
-    /// Length of the queue of connections not accepted yet.
+    /// Maximum length of the accept queue.
     pub backlog: i32,
-    /// What accepts.
+    /// The listener that serves connections to this address.
     pub listener: Arc<Listener>,
 }

@@ -1,35 +1,35 @@
-//! What an earlier process has left in a file about a server.
+//! Server state saved to a file by a previous process.
 
 use crate::server::{Operational, Server, ServerState, admin};
 use std::collections::HashMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-/// What a line says of a server.
+/// One server's entry in a server state file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
-    /// The address.
+    /// The server's IP address, if it had one.
     pub ip: Option<IpAddr>,
-    /// The port.
+    /// The server's port.
     pub port: u16,
     pub(crate) operational: u8,
     pub(crate) admin: u8,
-    /// The weight then, and that of the configuration then.
+    /// The runtime weight and the configured weight at the time of saving.
     pub(crate) weights: (u32, u32),
     pub(crate) hostname: Option<String>,
 }
 
-/// What a file says of the servers of a backend, by their names.
+/// The saved states of a backend's servers, keyed by server name.
 pub type States = HashMap<String, Saved>;
 
 impl Saved {
-    /// Puts a server back into its state, as far as the configuration says nothing newer.
+    /// Restores the saved state, except for settings that the configuration has changed since.
     pub(crate) fn restore(&self, server: &Arc<Server>) {
         let (weight, initial) = self.weights;
         if initial == server.config.weight {
             server.set_weight(weight);
         }
-        // Commands of then count as long as the configuration says of maintenance what it said then.
+        // The saved maintenance state applies only if the `disabled` setting has not changed since.
         let disabled = server.config.disabled;
         let same = disabled == (self.admin & admin::CONFIG_MAINT != 0);
         let maintenance = if same { self.admin & admin::FORCED_MAINT != 0 } else { disabled };

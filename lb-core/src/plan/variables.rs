@@ -1,4 +1,5 @@
-//! `set-var` and `set-var-fmt` of the global section: variables that are there before the first connection.
+//! The `set-var` and `set-var-fmt` lines of the `global` section, which set variables before the
+//! first connection.
 
 use super::{Context, fingerprint};
 use crate::check::Settings;
@@ -8,16 +9,17 @@ use crate::sample::{Expr, Place, Sample, VarKey};
 use haproxy_cfg_parser::Diagnostic;
 use haproxy_cfg_parser::model::{self, ActionArg, Config};
 
-/// The process's variables, in file order: a later line sees what earlier ones have set.
+/// Process variable assignments in configuration order. Later lines can read the values of earlier
+/// ones.
 #[derive(Debug, Default)]
 pub struct Variables {
-    /// A number that stands for the lines.
+    /// Fingerprint of the lines, used to detect changes on reload.
     pub(crate) said: u64,
     values: Vec<(VarKey, Value)>,
 }
 
 impl Variables {
-    /// Compiles the lines; what is wrong with them is found.
+    /// Compiles the `set-var` lines and returns any diagnostics.
     pub(crate) fn compile(config: &Config) -> (Self, Vec<Diagnostic>) {
         let lines = &config.global.set_vars;
         let mut context = Context::new(config, None);
@@ -25,7 +27,8 @@ impl Variables {
         (Self { said: fingerprint(lines), values }, context.diagnostics)
     }
 
-    /// Sets them. What may stand in the global section asks nothing of an exchange: `settings` has an empty one.
+    /// Sets the variables. Expressions allowed in `global` need no request, so they run on the
+    /// empty exchange from `settings`.
     pub(crate) fn set(&self, settings: &Settings) {
         if self.values.is_empty() {
             return;
@@ -39,7 +42,7 @@ impl Variables {
         }
     }
 
-    /// The value of the first one, as an exchange sees it; none: it has no value.
+    /// Evaluates the first assignment against `exchange`. Returns `None` if it yields no value.
     pub(crate) fn first(&self, exchange: &Exchange) -> Option<Sample<'static>> {
         self.values.first().and_then(|(_, value)| value.of(exchange))
     }

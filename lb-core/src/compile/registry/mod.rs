@@ -1,8 +1,8 @@
-//! What outlives plans: a new plan takes over the numbers, limits, queues, servers, lists and name servers of the one that
-//! runs, by name.
+//! State that survives reloads. A new plan takes over the active plan's counters, limits, queues,
+//! servers, pattern lists and resolvers, matched by name.
 //!
-//! Compiling changes nothing of them: a plan that is never swapped in leaves no trace. What differs is set by [`succeed`],
-//! once nothing can fail any more.
+//! Compilation never modifies this state, so a plan that is never activated has no side effects.
+//! [`succeed`] applies the differences once the reload can no longer fail.
 
 #[cfg(test)]
 mod tests;
@@ -22,12 +22,12 @@ use std::net::SocketAddr;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, PoisonError};
 
-/// The process's limit of connections.
+/// Returns the process-wide connection limit, reusing the previous plan's.
 pub(super) fn connections(previous: Option<&Plan>, maxconn: u32) -> Arc<Limit> {
     previous.map_or_else(|| Arc::new(Limit::new(maxconn)), |plan| Arc::clone(&plan.connections))
 }
 
-/// A limit of the process per second.
+/// Builds a process-wide rate limit that continues from the previous plan's.
 pub(super) fn rate_limit(
     options: &Options<'_>,
     wanted: Option<u64>,
@@ -41,7 +41,7 @@ fn frontend<'a>(previous: Option<&'a Plan>, name: &str) -> Option<&'a Frontend> 
     previous?.frontends.iter().find(|known| known.name == name).map(|known| &**known)
 }
 
-/// A frontend's limit of connections.
+/// Returns a frontend's connection limit, reusing that of the previous frontend with this name.
 pub(super) fn frontend_connections(previous: Option<&Plan>, name: &str, maxconn: u32) -> Arc<Limit> {
     match frontend(previous, name) {
         Some(known) => Arc::clone(&known.connections),
@@ -49,7 +49,8 @@ pub(super) fn frontend_connections(previous: Option<&Plan>, name: &str, maxconn:
     }
 }
 
-/// The limit of connections of a `bind` line.
+/// Returns a listener's connection limit, reusing that of the previous listener with this name and
+/// address.
 pub(super) fn listener_connections(
     previous: Option<&Plan>,
     name: &str,
@@ -63,7 +64,8 @@ pub(super) fn listener_connections(
     }
 }
 
-/// The counters of a listener, by the names of its proxy and its own, and its address.
+/// Returns a listener's counters, reusing those of the previous listener with the same proxy, name
+/// and address.
 pub(super) fn listener_stats(
     previous: Option<&Plan>,
     (proxy, name, address): (&str, &str, &str),
@@ -75,14 +77,15 @@ pub(super) fn listener_stats(
     stats.unwrap_or_else(|| Arc::new(ProxyStats::new(threads)))
 }
 
-/// What looks whether clients are served at an address; it goes on with what is on its way.
+/// Returns the listener self-test for `at`, reusing the previous one so that probes in flight are
+/// still recognised.
 pub(super) fn probe(previous: Option<&Plan>, at: SocketAddr) -> Arc<Probe> {
     let mut known =
         previous.into_iter().flat_map(|plan| &plan.binds).filter_map(|spec| spec.listener.probe.as_ref());
     known.find(|known| known.at() == at).map_or_else(|| Arc::new(Probe::new(at)), Arc::clone)
 }
 
-/// Leave to listen on addresses that are not always this node's. Which of them go together is fixed while a process runs.
+/// Returns the VIP listen leases. The grouping of VIPs is fixed for the lifetime of the process.
 pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> Permits {
     let groups = || {
         let groups = config.cluster.iter().flat_map(Cluster::groups);
@@ -91,12 +94,13 @@ pub(super) fn permits(previous: Option<&Plan>, config: &Config) -> Permits {
     previous.map_or_else(|| Permits::new(groups()), |plan| plan.permits.clone())
 }
 
-/// A frontend's entrance.
+/// Returns a frontend's enabled or disabled state, reusing that of the previous frontend with this
+/// name.
 pub(super) fn gate(previous: Option<&Plan>, name: &str) -> Arc<Gate> {
     frontend(previous, name).map_or_else(Arc::default, |known| Arc::clone(&known.gate))
 }
 
-/// A frontend's numbers.
+/// Returns a frontend's counters, reusing those of the previous frontend with this name.
 pub(super) fn frontend_stats(options: &Options<'_>, name: &str) -> Arc<ProxyStats> {
     match frontend(options.previous, name) {
         Some(known) => Arc::clone(&known.stats),
@@ -104,12 +108,13 @@ pub(super) fn frontend_stats(options: &Options<'_>, name: &str) -> Arc<ProxyStat
     }
 }
 
-/// The backend of that name.
+/// Finds the backend called `name` in the previous plan.
 pub(super) fn backend(previous: Option<&Plan>, name: &str) -> Option<Arc<Backend>> {
     previous?.backends.find(name)
 }
 
-/// A backend's `discover` lines; one that says what it said goes on, and another in its place begins with its servers.
+/// Compiles a backend's `discover` lines. An unchanged line is reused; a changed one starts with
+/// the servers of the previous line at the same position.
 pub(super) fn discoveries(
     config: &Config,
     proxy: &model::Proxy,
@@ -134,18 +139,18 @@ pub(super) fn discoveries(
     lines.iter().enumerate().map(line).collect()
 }
 
-/// The servers of a backend by their names.
+/// Indexes a backend's servers by name.
 pub(super) fn servers(backend: Option<&Backend>) -> HashMap<String, Arc<Server>> {
     let servers = backend.map(|known| Vec::clone(&known.servers.load())).unwrap_or_default();
     servers.into_iter().map(|known| (known.name.clone(), known)).collect()
 }
 
-/// All servers of a plan.
+/// Returns the servers of all backends in `plan`.
 fn all_servers(plan: &Plan) -> Vec<Arc<Server>> {
     plan.backends.load().iter().flat_map(|backend| Vec::clone(&backend.servers.load())).collect()
 }
 
-/// The `resolvers` sections; one that says what it said goes on, with what it knows and has counted.
+/// Compiles the `resolvers` sections. An unchanged section is reused with its cache and counters.
 pub(super) fn resolvers(config: &Config, previous: Option<&Plan>) -> Vec<Arc<Resolvers>> {
     let known: Vec<_> = previous.into_iter().flat_map(|plan| &plan.resolvers).collect();
     let families = Families::of(&config.global);
@@ -160,12 +165,14 @@ pub(super) fn resolvers(config: &Config, previous: Option<&Plan>) -> Vec<Arc<Res
     config.resolvers.iter().map(resolvers).collect()
 }
 
-/// The line says what it said: the server goes on as it is, with all that commands changed.
+/// Returns true if a server's line and ID are unchanged, so that it can be reused with all its
+/// runtime changes.
 pub(super) fn is_same(known: &Server, line: &ServerLine, id: u32) -> bool {
     known.id == id && said(&known.config) == said(line)
 }
 
-/// The line's address is what it was. One that is a name without `resolvers` is what the system makes of it now.
+/// Returns true if a server keeps its current address across a reload. A hostname without
+/// `resolvers` is always resolved again.
 pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
     let follows_name = |line: &ServerLine| line.resolve.resolvers.clone();
     let is_name = matches!(line.address, Address::Inet { host: Host::Name(_), .. });
@@ -174,7 +181,8 @@ pub(super) fn keeps_address(known: &Server, line: &ServerLine) -> bool {
         && (!is_name || line.resolve.resolvers.is_some())
 }
 
-/// Puts a first plan's parts into connection: who follows whom, and who tells about servers.
+/// Initialises the first plan: restores saved states, links tracking servers, configures backends
+/// and sets process variables.
 pub(super) fn settle(plan: &Plan) {
     restore(plan);
     follow(plan);
@@ -182,14 +190,15 @@ pub(super) fn settle(plan: &Plan) {
     plan.variables.set(&plan.checks);
 }
 
-/// Puts servers into the state that a file says.
+/// Applies the states loaded from server state files.
 fn restore(plan: &Plan) {
     let saved = std::mem::take(&mut *plan.saved.lock().unwrap_or_else(PoisonError::into_inner));
     saved.iter().for_each(|(saved, server)| saved.restore(server));
 }
 
-/// Sets what the new plan says otherwise than the one before in what both share, and gives new servers what those of
-/// their name had. It cannot fail.
+/// Transfers runtime state from `previous` to `plan`. Applies changed settings to the objects that
+/// both plans share, and lets rebuilt servers inherit from their predecessors of the same name.
+/// This cannot fail.
 pub fn succeed(previous: &Plan, plan: &Plan) {
     if plan.maxconn != previous.maxconn {
         plan.connections.set_max(plan.maxconn);
@@ -220,7 +229,8 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
             if let Some(known) = known.get(&*server.name).filter(|known| known.uid != server.uid) {
                 let stays = keeps_address(known, &server.config);
                 if stays {
-                    // Commands and name servers may have moved it since the plan was compiled.
+                    // The runtime API or DNS may have changed the address since the plan was
+                    // compiled.
                     server.set_address(known.address());
                     server.set_hostname(known.hostname().map(|name| (*name).clone()));
                 }
@@ -233,13 +243,13 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
     for server in all_servers(previous) {
         server.retired.store(!kept.contains(&server.uid), Relaxed);
     }
-    // One that a command has deleted since the plan was compiled is there again, as the file says.
+    // Revive configured servers that a command deleted after the plan was compiled.
     all_servers(plan).iter().for_each(|server| server.retired.store(false, Relaxed));
     inherit_lists(previous, plan);
     follow(plan);
     configure(plan);
     for new in plan.backends.load().iter() {
-        // Requests that wait for a server that is gone, or for any, look again at those that are there.
+        // Dispatch queued requests again, since the server that they were waiting for may be gone.
         for server in new.servers.load().iter() {
             new.farm.dispatch(server);
         }
@@ -249,7 +259,7 @@ pub fn succeed(previous: &Plan, plan: &Plan) {
     }
 }
 
-/// Sets who follows whom (`track`); those who follow take over the state of the other.
+/// Links tracking servers (`track`) and copies the state of each tracked server to its trackers.
 fn follow(plan: &Plan) {
     let mut trackers: HashMap<usize, Vec<_>> = HashMap::new();
     let mut tracked: HashMap<usize, &Arc<Server>> = HashMap::new();
@@ -261,7 +271,7 @@ fn follow(plan: &Plan) {
         server.set_trackers(trackers.remove(&server.uid).unwrap_or_default());
         server.set_tracked(tracked.get(&server.uid).map(|leader| Arc::clone(leader)));
     }
-    // In a chain each follows the one before it: the ends are reached after as many rounds.
+    // Each round propagates state at least one step along a tracking chain.
     for _ in 0..plan.follows.len() {
         let changes = plan.follows.iter().filter(|(follower, leader)| follower.mirror(leader)).count();
         if changes == 0 {
@@ -270,7 +280,7 @@ fn follow(plan: &Plan) {
     }
 }
 
-/// Lists of patterns that are read from the same file or line, and say the same there, keep what commands made of them.
+/// Carries runtime edits over to pattern lists whose source and contents are unchanged.
 fn inherit_lists(previous: &Plan, plan: &Plan) {
     let mut known: HashMap<_, Vec<_>> = HashMap::new();
     for list in previous.references.iter().rev().filter(|list| list.is_edited()) {
@@ -287,7 +297,7 @@ fn configure(plan: &Plan) {
     plan.backends.load().iter().for_each(|backend| configure_backend(backend));
 }
 
-/// Gives what a backend's servers share what its section says.
+/// Applies a backend's settings to the server pool that its servers share.
 pub(super) fn configure_backend(backend: &Backend) {
     let redispatch = backend.options.redispatch.is_some_and(|interval| interval != 0);
     backend.farm.configure(backend.fullconn, redispatch, &backend.announcer);

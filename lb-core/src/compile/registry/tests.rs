@@ -1,4 +1,4 @@
-//! What reloads take over.
+//! Tests of the state that survives a reload.
 #![allow(clippy::unwrap_used, clippy::panic)]
 use super::*;
 use crate::server::Operational;
@@ -11,7 +11,7 @@ fn compile(text: &str, previous: Option<&Plan>) -> Plan {
     testing::plan(&format!("{HEAD}{text}"), previous).unwrap_or_else(|errors| panic!("{errors:#?}"))
 }
 
-/// A plan, and the one that a reload makes of another text after `change`.
+/// Compiles `before`, applies `change` and reloads with `after`. Returns the old and new plans.
 fn reload(before: &str, change: impl FnOnce(&Plan), after: &str) -> (Plan, Plan) {
     let old = compile(before, None);
     change(&old);
@@ -43,7 +43,7 @@ fn touch(plan: &Plan) {
 
 #[test]
 fn a_server_that_is_said_alike_is_the_same() {
-    // Elsewhere in the file, behind lines that are new.
+    // Moving the backend within the file must not count as a change.
     let (old, new) = reload(TWO, touch, &format!("backend a\n\n{TWO} server u 127.0.0.1:3\n"));
     for name in ["s", "t"] {
         assert!(Arc::ptr_eq(&find(&old, name), &find(&new, name)), "{name}");
@@ -151,7 +151,7 @@ fn followers_follow_those_of_the_new_plan() {
     assert_eq!(follower.state(), Operational::Running);
     find(&old, "s").set_operational(Operational::Stopped);
     assert_eq!(follower.state(), Operational::Running, "the one that is gone has no followers");
-    // One that begins to follow takes over what the other is.
+    // A server that starts tracking takes on the tracked server's state.
     let (_, new) = reload(TWO, down, &text(5));
     assert_eq!(find(&new, "u").state(), Operational::Stopped);
 }
@@ -226,7 +226,7 @@ fn a_refused_plan_leaves_no_trace() {
         let exchange = old.checks.exchange();
         exchange.var(key).map(crate::sample::Sample::into_owned)
     };
-    // What is no error is never swapped in here.
+    // Even the plans that compile are not activated here.
     let wrong = |new: String| testing::plan(&new, Some(&old)).is_err();
     let set = text.replace("int(1)", "int(2)");
     assert!(!wrong(set.clone()));

@@ -1,18 +1,18 @@
-//! Where a file that is accepted means something else to lb than to HAProxy 3.2 and before.
+//! Cases in which lb accepts a configuration but behaves differently from HAProxy 3.2 and earlier.
 
 use haproxy_cfg_parser::model::{Config, Level, Mode, Place, Proxy};
 
-/// Something that lb does as HAProxy 3.3 and later do it, and earlier versions did otherwise.
+/// A behaviour in which lb follows HAProxy 3.3 and later rather than earlier versions.
 pub(super) struct Difference {
-    /// A heading of the report.
+    /// The heading in the `lb -c` report.
     pub(super) subject: &'static str,
-    /// What differs, and how to keep what was.
+    /// A description of the difference and how to restore the earlier behaviour.
     pub(super) text: &'static str,
-    /// The lines that it concerns.
+    /// Finds the affected configuration lines.
     pub(super) places: fn(&Config) -> Vec<Place>,
 }
 
-/// All that is known; docs/migration-from-haproxy.md has them with their reasons.
+/// The known differences from HAProxy 3.2. `docs/migration-from-haproxy.md` explains the reasons.
 pub(super) const DIFFERENCES: &[Difference] = &[
     Difference {
         subject: "Balancing",
@@ -45,7 +45,7 @@ pub(super) const DIFFERENCES: &[Difference] = &[
     },
 ];
 
-/// Where the sections begin that have servers and for which `concerned` holds.
+/// Returns the locations of the enabled proxies that have servers and satisfy `concerned`.
 fn backends(config: &Config, concerned: impl Fn(&Proxy) -> bool) -> Vec<Place> {
     let proxies = config.proxies.iter().filter(|proxy| !proxy.disabled && !proxy.servers.is_empty());
     proxies.filter(|proxy| concerned(proxy)).map(|proxy| proxy.place.clone()).collect()

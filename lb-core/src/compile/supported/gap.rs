@@ -1,4 +1,5 @@
-//! All that lb does not do as HAProxy does with a file, whatever else is wrong with the file: for the report of `lb -c`.
+//! Builds the compatibility report of `lb -c`: every difference from HAProxy that affects a
+//! configuration, even an invalid one.
 
 use super::difference::DIFFERENCES;
 use super::{Support, check, subject, support, unmet};
@@ -13,34 +14,34 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
 
-/// What becomes of a line.
+/// The way in which lb's handling of a line differs from HAProxy's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
-    /// lb refuses the file because of it.
+    /// The feature is not implemented, so lb rejects the configuration.
     Unbuilt,
-    /// lb does something else than HAProxy 3.2.
+    /// lb accepts the line but behaves differently from HAProxy 3.2.
     Differs,
-    /// The keyword tunes the inside of HAProxy and changes nothing in lb.
+    /// The keyword tunes HAProxy internals and has no effect in lb.
     Ignored,
 }
 
-/// Something on a line that lb does not do as HAProxy does.
+/// An incompatibility with HAProxy on one configuration line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// What becomes of it.
+    /// The type of incompatibility.
     pub kind: Kind,
-    /// What it belongs to, e.g. `Lua`.
+    /// The feature area, such as `Lua`.
     pub subject: &'static str,
-    /// Why, and what to do instead.
+    /// An explanation and a suggested alternative.
     pub reason: Cow<'static, str>,
-    /// The keyword, action, fetch or option; empty where the reason names it.
+    /// The keyword, action, fetch or option. Empty if `reason` already names it.
     pub word: &'static str,
-    /// The line.
+    /// The location of the line.
     pub place: Place,
 }
 
-/// Everything in `config` that lb does not do as HAProxy does. The configuration may be wrong otherwise, and incomplete. Files are read as
-/// `world` shows them; no name is looked up.
+/// Returns all incompatibilities with HAProxy in `config`, which may be invalid or incomplete.
+/// Reads files through `world` and performs no DNS lookups.
 pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
     let mut gaps: Vec<Gap> = unmet(config)
         .map(|used| {
@@ -58,7 +59,7 @@ pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
             Gap { kind, subject, reason: reason.into(), word: word.name, place: used.place }
         })
         .collect();
-    // The engine tells of a word that it does not know, too.
+    // The compiler also reports unsupported keywords; skip those duplicates.
     let mut known: HashMap<Place, Vec<String>> = HashMap::new();
     for gap in &gaps {
         known.entry(gap.place.clone()).or_default().push(format!("{}'", gap.word));
@@ -80,7 +81,7 @@ pub fn gaps(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
     gaps
 }
 
-/// Words that lb acts on, but not with the value that they have: the engine says so when it compiles them.
+/// Finds supported keywords used with unsupported values, by compiling the configuration.
 fn values(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
     let options = Options { threads: 1, maxconn: 1000, world: &Offline(world), previous: None, held: &[] };
     let findings = match compile::compile(config, &options) {
@@ -96,7 +97,8 @@ fn values(config: &Arc<Config>, world: &dyn World) -> Vec<Gap> {
         .collect()
 }
 
-/// The gap that a finding of the engine tells of, if it does: others are errors of the file.
+/// Converts a compiler diagnostic into an incompatibility. Returns `None` for ordinary
+/// configuration errors.
 fn value(finding: &Diagnostic) -> Option<Gap> {
     let place = finding.place.clone()?;
     let start = format!("{place}] : ");
@@ -111,10 +113,11 @@ fn value(finding: &Diagnostic) -> Option<Gap> {
     Some(Gap { kind, subject, reason: text.trim_end_matches('.').to_owned().into(), word: "", place })
 }
 
-/// How the engine words what it does not do yet. No error of a file reads so.
+/// Phrases that mark a compiler diagnostic as an unimplemented feature. No ordinary configuration
+/// error contains them.
 const UNBUILT: &[&str] = &[" yet", "not supported by lb", "is not supported;"];
 
-/// Parts of such findings, and what they belong to; the first that fits counts.
+/// Maps substrings of diagnostics to report headings. The first match wins.
 const SUBJECTS: &[(&str, &str)] = &[
     ("lua.", "Lua"),
     ("otlp", "Tracing"),
@@ -134,7 +137,7 @@ const SUBJECTS: &[(&str, &str)] = &[
     ("address", "Sockets"),
 ];
 
-/// A world in which every host has an address, so that nothing waits for a name server.
+/// An environment that resolves every host to localhost, so that compilation never waits for DNS.
 struct Offline<'a>(&'a dyn World);
 
 impl World for Offline<'_> {

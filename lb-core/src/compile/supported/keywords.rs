@@ -1,9 +1,9 @@
-//! Keywords that start a line, by the section that they stand in.
+//! Supported and ignored directives, grouped by section.
 
-/// A section, as [`haproxy_cfg_parser::tables::Row::section`] names it, and keywords of it.
+/// A section name, as in [`haproxy_cfg_parser::tables::Row::section`], with a list of its keywords.
 pub(super) type List = (&'static str, &'static [&'static str]);
 
-/// What the engine acts on.
+/// Directives that the engine implements.
 pub(super) const FULL: &[List] = &[
     ("global", GLOBAL),
     ("proxy", PROXY),
@@ -36,14 +36,14 @@ pub(super) const FULL: &[List] = &[
     ("userlist", &["group", "user"]),
 ];
 
-/// Without effect as long as what they belong to (TLS, Lua, ...) is not asked for, which is refused.
+/// Directives that have no effect unless an unsupported feature, such as Lua or QUIC, is also used.
 pub(super) const IDLE: &[List] = &[("global", IDLE_GLOBAL), ("proxy", &["option http-no-delay"])];
 
-/// Of HAProxy's own inside, or hints whose absence no client or server can see.
+/// Directives that tune HAProxy internals, or hints with no effect visible to clients or servers.
 pub(super) const IGNORED: &[List] =
     &[("global", IGNORED_GLOBAL), ("proxy", IGNORED_PROXY), ("peers", &["log"])];
 
-/// The process.
+/// Implemented directives of the `global` section.
 const GLOBAL: &[&str] = &[
     "default-path",
     "dns-accept-family",
@@ -64,7 +64,7 @@ const GLOBAL: &[&str] = &[
     "cpu-map",
     "daemon",
     "description",
-    // What is on trial in HAProxy needs no leave here.
+    // lb does not require an opt-in for directives that are experimental in HAProxy.
     "expose-experimental-directives",
     "fd-hard-limit",
     "gid",
@@ -120,7 +120,7 @@ const GLOBAL: &[&str] = &[
     "insecure-fork-wanted",
     "max-spread-checks",
     "spread-checks",
-    // TLS.
+    // TLS settings.
     "ca-base",
     "crt-base",
     "issuers-chain-path",
@@ -157,7 +157,7 @@ const GLOBAL: &[&str] = &[
     "tune.ssl.ssl-ctx-cache-size",
 ];
 
-/// The nodes that elect a leader.
+/// Implemented directives of the `cluster` section.
 const CLUSTER: &[&str] = &[
     "bind",
     "ca-file",
@@ -178,7 +178,7 @@ const CLUSTER: &[&str] = &[
     "virtual-ip",
 ];
 
-/// `defaults`, `frontend`, `backend` and `listen`.
+/// Implemented directives of the `defaults`, `frontend`, `backend` and `listen` sections.
 const PROXY: &[&str] = &[
     "description",
     "guid",
@@ -303,7 +303,7 @@ const PROXY: &[&str] = &[
     "option persist",
     "option prefer-last-server",
     "option redispatch",
-    // Health checks and mails.
+    // Health checks and email alerts.
     "email-alert from",
     "email-alert level",
     "email-alert mailers",
@@ -369,22 +369,22 @@ const PROXY: &[&str] = &[
     "timeout check",
 ];
 
-/// Caches.
+/// Implemented directives of the `cache` section.
 const CACHE: &[&str] =
     &["max-age", "max-object-size", "max-secondary-entries", "process-vary", "total-max-size"];
 
-/// Processes that share tables.
+/// Implemented directives of the `peers` section.
 const PEERS: &[&str] =
     &["bind", "default-bind", "default-server", "disabled", "enabled", "peer", "server", "shards", "table"];
 
-/// Name servers.
+/// Implemented directives of the `resolvers` section.
 const RESOLVERS: &[&str] =
     &["accepted_payload_size", "hold", "nameserver", "parse-resolv-conf", "resolve_retries", "timeout"];
 
-/// See [`IDLE`].
+/// The `global` directives in [`IDLE`].
 const IDLE_GLOBAL: &[&str] = &["key-base", "limited-quic", "lua-prepend-path"];
 
-/// See [`IGNORED`].
+/// The `global` directives in [`IGNORED`].
 const IGNORED_GLOBAL: &[&str] = &[
     "anonkey",
     "no-quic",
@@ -406,5 +406,5 @@ const IGNORED_GLOBAL: &[&str] = &[
     "cpu-policy",
 ];
 
-/// See [`IGNORED`].
+/// The proxy directives in [`IGNORED`].
 const IGNORED_PROXY: &[&str] = &["filter trace", "option tcp-smart-accept", "option tcp-smart-connect"];

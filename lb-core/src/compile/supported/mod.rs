@@ -1,4 +1,5 @@
-//! What the engine acts on. The parser knows the whole language; what it knows and this module does not name is refused.
+//! The keywords that the engine implements. The parser accepts the whole HAProxy language; any
+//! keyword not listed here is rejected.
 
 mod difference;
 mod gap;
@@ -14,18 +15,19 @@ use haproxy_cfg_parser::{Diagnostic, Severity};
 use keywords::List;
 use std::collections::HashSet;
 
-/// What the engine does about a keyword.
+/// The level of support for a configuration keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Support {
-    /// The engine acts on it, or it means nothing without another keyword that is refused.
+    /// The keyword is implemented, or has no effect without another keyword that is rejected.
     Full,
-    /// Tuning of HAProxy's inside, or a request for what lb does anyway: ignored with a notice.
+    /// The keyword tunes HAProxy internals or requests behaviour that lb always has. It is ignored
+    /// with a notice.
     Ignored,
-    /// The keyword would change what traffic sees, and does not; why.
+    /// The keyword would affect traffic but is not implemented. Holds the reason.
     Refused(&'static str),
 }
 
-/// What the engine does about a keyword of the language's tables; `section` as
+/// Returns the level of support for a keyword. `section` is named as in
 /// [`Row::section`](haproxy_cfg_parser::tables::Row::section).
 pub fn supports(class: Class, section: &str, name: &str) -> Support {
     if let (Class::Keyword | Class::Bind | Class::Server, Some(why)) = (class, crate::tls::lacks(name)) {
@@ -77,36 +79,37 @@ pub fn supports(class: Class, section: &str, name: &str) -> Support {
     }
 }
 
-/// The heading under which the report of `lb -c` lists a refused word.
+/// Returns the heading under which `lb -c` lists a rejected keyword.
 fn subject(class: Class, section: &str, name: &str) -> &'static str {
     let is_ring_server = is_own(section) && class == Class::Server;
     if is_ring_server { reason::RING_SERVER.subject } else { reason::of(class, section, name).subject }
 }
 
-/// Servers of that section are lb's own concern, and get no clients.
+/// Returns true for sections whose servers carry lb's internal traffic rather than client traffic.
 fn is_own(section: &str) -> bool {
     matches!(section, "ring" | "peers")
 }
 
-/// Connections have no priorities among each other.
+/// Returns true for `set-nice` actions, which lb ignores because connections have no priorities.
 fn is_priority(action: &str) -> bool {
     action.ends_with(" set-nice")
 }
 
-/// What the engine does about a word where it stands.
+/// Returns the level of support for a keyword in the section where it is used.
 fn support(word: &Word) -> Support {
     supports(word.class, section_of(word.section), word.name)
 }
 
-/// The uses of words that the engine does not act on.
+/// Returns each use of a keyword that is not fully supported.
 fn unmet(config: &Config) -> impl Iterator<Item = Use> {
     let mut seen = HashSet::new();
-    // A line in a defaults section is used by each proxy that it is for; one word about it is enough.
+    // A line in a `defaults` section is recorded once per proxy that inherits it. Report it only
+    // once.
     let unmet = config.uses.of(|word| support(word) != Support::Full);
     unmet.filter(move |used| seen.insert((used.place.clone(), used.word.class, used.word.name)))
 }
 
-/// A finding for each use of what the engine does not act on.
+/// Returns a diagnostic for each use of an ignored or rejected keyword.
 pub(super) fn check(config: &Config) -> Vec<Diagnostic> {
     unmet(config).filter_map(|used| finding(&used, support(&used.word))).collect()
 }

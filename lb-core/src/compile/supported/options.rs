@@ -1,6 +1,6 @@
-//! Options of `bind` and `server` lines.
+//! Supported and ignored options of `bind` and `server` lines.
 
-/// Options of `bind` lines.
+/// Implemented `bind` options.
 pub(super) const BIND: &[&str] = &[
     "accept-netscaler-cip",
     "accept-proxy",
@@ -10,7 +10,7 @@ pub(super) const BIND: &[&str] = &[
     "expose-fd",
     "gid",
     "group",
-    // Names of listeners, which have counters with `option socket-stats` only.
+    // Assigns GUIDs to listeners, which only have counters with `option socket-stats`.
     "guid-prefix",
     "id",
     "interface",
@@ -29,7 +29,7 @@ pub(super) const BIND: &[&str] = &[
     "user",
     "v4v6",
     "v6only",
-    // TLS.
+    // TLS options.
     "allow-0rtt",
     "alpn",
     "ca-file",
@@ -72,10 +72,10 @@ pub(super) const BIND: &[&str] = &[
     "verify",
 ];
 
-/// Options of `bind` lines that are hints.
+/// `bind` options that are only scheduling hints and are ignored.
 pub(super) const IGNORED_BIND: &[&str] = &["nice", "process", "shards", "thread"];
 
-/// Options of `server` lines.
+/// Implemented `server` options, except those for TLS.
 pub(super) const SERVER: &[&str] = &[
     "backup",
     "cookie",
@@ -159,14 +159,14 @@ pub(super) const SERVER: &[&str] = &[
     "check-ssl",
 ];
 
-/// Options of `server` lines about TLS.
+/// Implemented TLS options of `server` lines.
 pub(super) const SERVER_TLS: &[&str] = &[
     "alpn",
     "ca-file",
     "ciphers",
     "ciphersuites",
     "client-sigalgs",
-    // Nobody may ask for new keys in the middle of a session.
+    // lb never allows TLS renegotiation.
     "no-renegotiate",
     "no-ssl-reuse",
     "no-verifyhost",
@@ -194,7 +194,7 @@ pub(super) const SERVER_TLS: &[&str] = &[
     "verifyhost",
 ];
 
-/// Options of `server` lines of rings, besides those about TLS.
+/// Implemented options of `server` lines in rings and peers, in addition to the TLS options.
 pub(super) const RING_SERVER: &[&str] = &["log-proto", "socks4", "source", "tcp-ut"];
 
 /// Health check and balancing options, which HAProxy accepts on a peer without effect.
@@ -229,5 +229,5 @@ pub(super) const IGNORED_PEER: &[&str] = &[
     "weight",
 ];
 
-/// Options of `server` lines that are hints.
+/// `server` options that are only tuning hints and are ignored.
 pub(super) const IGNORED_SERVER: &[&str] = &["log-bufsize"];

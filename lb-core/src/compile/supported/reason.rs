@@ -1,45 +1,45 @@
-//! Why the engine refuses a word.
+//! Explanations for the keywords that the engine rejects.
 
 use haproxy_cfg_parser::model::Class;
 
-/// What a pattern is compared with.
+/// The set of keywords to which a pattern applies.
 #[derive(Clone, Copy)]
 enum Of {
     Any,
-    /// Words of a class.
+    /// Keywords of one class.
     Class(Class),
-    /// The whole of a section: its name, and every keyword in it.
+    /// A whole section: its name and every keyword in it.
     Section(&'static str),
 }
 
 use Of::{Any, Class as In, Section};
 
-/// What a refused word belongs to, and why it is refused.
+/// The feature area of a rejected keyword and the reason for rejecting it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Reason {
-    /// A heading of the report of `lb -c`.
+    /// The heading in the `lb -c` report.
     pub(super) subject: &'static str,
-    /// What lb does not do, and what to do instead.
+    /// A description of the missing feature and a suggested alternative.
     pub(super) text: &'static str,
 }
 
-/// No row is about the word.
+/// Fallback for a keyword that no entry of `REASONS` matches.
 pub(super) const UNKNOWN: Reason = Reason { subject: "Other", text: "lb has nothing that does it" };
 
-/// Of options of servers in `ring` sections.
+/// Reason for rejecting a `server` option in a `ring` or `peers` section.
 pub(super) const RING_SERVER: Reason = Reason {
     subject: "Logging",
     text: "a server of a ring or a peer is reached over TCP, TLS or a UNIX socket, and nothing else",
 };
 
-/// Patterns of words, their subject, and why they are refused.
+/// A scope, its keyword patterns, the report heading and the explanation.
 type Row = (Of, &'static [&'static str], &'static str, &'static str);
 
-/// The first row with a pattern that fits counts. A pattern is the whole word, or its start (`ssl*`), its end (`*_bin`) or
-/// a part of it (`*gpc*`).
+/// Rejection reasons; the first matching entry wins. A pattern matches a whole keyword, a prefix
+/// (`ssl*`), a suffix (`*_bin`) or a substring (`*gpc*`).
 #[rustfmt::skip]
 const REASONS: &[Row] = &[
-    // Sections.
+    // Whole sections.
     (Section("acme"), &[], "ACME", "lb takes what certificates ACME servers give, with a new key each time, and hears by command that records are there"),
     (Section("fcgi-app"), &[], "FastCGI", "lb speaks no FastCGI; put a web server before the application"),
     (Section("log-forward"), &[], "Logging", "lb passes on no logs of others; have the sender name the log server"),
@@ -47,7 +47,7 @@ const REASONS: &[Row] = &[
     (Section("program"), &[], "Processes", "lb starts no programs (HAProxy 3.3 removed this section as well); use the system's service manager"),
     (Section("ring"), &[], "Logging", "lb keeps rings in memory alone; a server of the ring gets what comes"),
     (Section("traces"), &[], "HAProxy's inside", "the traces are of HAProxy's own inside"),
-    // What lb leaves out.
+    // Features that lb omits.
     (Any, &["*quic*", "quic-cc-algo"], "QUIC", "lb speaks no QUIC"),
     (Any, &["*lua*"], "Lua", "lb runs no Lua"),
     (Any, &["*spoe*", "*spop*"], "SPOE", "lb asks no SPOE agents"),
@@ -69,7 +69,7 @@ const REASONS: &[Row] = &[
     (Any, &["mworker-max-reloads"], "Processes", "a reload leaves no old worker behind that could add up"),
     (Any, &["nogetaddrinfo", "noreuseport", "insecure-setuid-wanted", "setcap", "issuers-chain-path", "warn-blocked-traffic-after", "expose-deprecated-directives", "cluster-secret", "pp2-never-send-local", "jwt.*", "filter-sequence", "harden.*"], "Processes", "this setting of the process is not built yet"),
     (In(Class::Server), &["proto", "ws"], "HTTP", "lb speaks HTTP/1.1 to servers, and no HTTP/2 yet"),
-    // By subject.
+    // Remaining keywords, grouped by feature area.
     (Any, &["h1-*", "h2-*", "option *h2*", "option *h1*", "option http-drop-*", "early-hint", "*early-hint", "*headers-bin", "*hdrs_bin", "ws", "proto", "option disable-h2-upgrade", "option checkcache"], "HTTP", "this part of HTTP is not built yet"),
     (Any, &["*x509*", "*jwt*", "aes_*"], "Cryptography", "this part of cryptography is not built yet"),
     (Any, &["*ssl*", "*tls*", "crt*", "ca-*", "*sni*", "*alpn*", "ciphers*", "*sigalgs", "curves", "ecdhe", "crl-file", "default-crt", "generate-certificates", "verify*", "*-verify*", "allow-0rtt", "*ocsp*", "no-ca-names", "prefer-client-ciphers", "*renegotiate", "no-verifyhost", "option httpslog"], "TLS", "this part of TLS is not built yet"),
@@ -92,7 +92,7 @@ const REASONS: &[Row] = &[
     (Any, &["acme.*"], "Processes", "this setting is not built yet"),
 ];
 
-/// Why a word is refused.
+/// Returns the reason for rejecting a keyword.
 pub(super) fn of(class: Class, section: &str, name: &str) -> Reason {
     let about = |of: Of, patterns: &[&str]| match of {
         Any => patterns.iter().any(|pattern| fits(pattern, name)),
