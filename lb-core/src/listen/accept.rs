@@ -1,4 +1,4 @@
-//! Accepting connections: within the limits of the process, the frontend and the `bind` line.
+//! Accepts connections within the limits of the process, the frontend and the `bind` line.
 
 use super::guest::admin_loop;
 use super::{Arrival, Permit, Sockets, Tenure, calls};
@@ -24,28 +24,29 @@ use std::time::{Duration, Instant};
 use tokio::net::UnixListener;
 use tokio::task::AbortHandle;
 
-/// After a pause; the system takes no more than `somaxconn`.
+/// Backlog used when listening again after a pause. The kernel caps it at `somaxconn`.
 const RESUMED_BACKLOG: i32 = 4096;
 
 thread_local! {
-    /// What this thread accepts on at addresses that are always this node's.
+    /// This thread's active acceptors, excluding those bound to VIPs.
     static LISTENING: RefCell<Vec<Weak<Acceptor>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// The accepting tasks of one thread.
+/// The accept loops of one thread.
 #[derive(Default)]
 pub struct Acceptors {
-    /// Listeners of the runtime API, which no draining ends.
+    /// Accept loops of the runtime API, which keep running while the engine drains.
     admin: Vec<(Arc<Listener>, AbortHandle)>,
 }
 
 impl Acceptors {
-    /// Accepts no more sessions of the runtime API: another process does, on the same sockets.
+    /// Stops accepting runtime API sessions because another process has taken over the sockets.
     pub fn leave_admin(&mut self) {
         self.admin.drain(..).for_each(|(_, task)| task.abort());
     }
 
-    /// Starts a task for each socket, and ends those of the runtime API whose address is gone. Others end by themselves.
+    /// Spawns an accept loop for each socket and aborts the runtime API loops whose address was
+    /// removed. Other loops exit by themselves.
     pub fn take(&mut self, admin: &Arc<admin::Context>, sockets: Sockets) {
         self.admin.retain_mut(|(listener, task)| {
             while let Some(next) = listener.successor.load_full() {
@@ -100,7 +101,7 @@ impl Acceptor {
         })
     }
 
-    /// The acceptor, to be found by [`listening`] while it accepts.
+    /// Registers the acceptor so that [`listening`] finds it while it is active.
     pub(super) fn listed(self, listener: &Listener) -> Arc<Self> {
         let acceptor = Arc::new(self);
         if listener.permit.is_none() {
@@ -119,8 +120,9 @@ impl Acceptor {
         }
     }
 
-    /// Refuses connections for as long as there is an obstacle; those that were not accepted yet are reset, as by
-    /// HAProxy. Unix sockets let them wait instead. None: the thread ends.
+    /// Refuses connections for as long as `obstacle` returns a reason. As in HAProxy, queued TCP
+    /// connections are reset; Unix sockets keep them waiting. Returns `None` if the thread is
+    /// shutting down.
     async fn pause(
         self,
         leave: &mut Leave,
@@ -130,7 +132,7 @@ impl Acceptor {
             resumed(|| obstacle().is_some()).await;
             return Ok(Some(self));
         };
-        // Out of the poller: it would not forget that the socket was shut.
+        // Deregister from the poller, which would otherwise keep reporting the socket as shut down.
         let socket = Socket::from(listener.into_inner());
         leave.rest(&socket);
         loop {
@@ -163,7 +165,8 @@ impl Acceptor {
     }
 }
 
-/// Duplicates of the sockets that the calling thread accepts on.
+/// Returns duplicates of the sockets on which the calling thread accepts, excluding those bound to
+/// VIPs.
 pub(super) fn listening() -> Vec<Socket> {
     LISTENING.with_borrow(|listening| {
         let duplicate = |one: Arc<Acceptor>| one.fd().try_clone_to_owned().ok().map(Socket::from);
@@ -171,24 +174,26 @@ pub(super) fn listening() -> Vec<Socket> {
     })
 }
 
-/// Waits until it is paused no more; whoever changes that wakes the task.
+/// Waits until `is_paused` returns false. Any code that changes the condition must wake this task.
 async fn resumed(mut is_paused: impl FnMut() -> bool) {
     poll_fn(|_| if is_paused() { Poll::Pending } else { Poll::Ready(()) }).await;
 }
 
-/// Leave to listen on an address that is not always this node's.
+/// Ties a listening socket to the listen lease of its VIP, if it has one.
 struct Leave {
     permit: Option<Permit>,
-    /// The socket, for who withdraws it.
+    /// The listening socket, registered so that revoking the lease can shut it down.
     listening: Option<Arc<Socket>>,
-    /// The socket, while nothing but leave is in the way: it listens as soon as that is granted.
+    /// The bound socket while only the lease is missing. It starts listening as soon as the lease
+    /// is granted.
     expecting: Option<Arc<Socket>>,
-    /// The tenure in which it began to listen: in the next one it has to begin again, also where nobody looked in between.
+    /// The lease term in which the socket started listening. A new term requires listening again,
+    /// even if the gap went unnoticed.
     tenure: Option<u64>,
 }
 
 impl Leave {
-    /// Has a socket listen no more.
+    /// Stops listening on the socket.
     fn rest(&mut self, socket: &Socket) {
         match &self.permit {
             Some(permit) => permit.rest(socket),
@@ -197,11 +202,13 @@ impl Leave {
         self.listening = None;
     }
 
-    /// Has a socket listen when leave is granted, or takes that back.
+    /// Registers the socket to listen as soon as the lease is granted, or cancels that
+    /// registration.
     fn expect(&mut self, socket: &Socket, expects: bool) {
         match &self.permit {
             Some(permit) if expects => {
-                // Without a descriptor for it the socket listens once its thread has heard.
+                // If the descriptor cannot be duplicated, the socket only listens once its thread
+                // is notified.
                 self.expecting =
                     self.expecting.take().or_else(|| permit.expect(socket, RESUMED_BACKLOG).ok());
             }
@@ -209,7 +216,7 @@ impl Leave {
         }
     }
 
-    /// Has a socket listen; false: the leave was withdrawn meanwhile.
+    /// Starts listening. Returns false if the lease was revoked in the meantime.
     fn listen(&mut self, socket: &Socket) -> io::Result<bool> {
         let Some(permit) = &self.permit else { return socket.listen(RESUMED_BACKLOG).map(|()| true) };
         self.tenure = permit.tenure();
@@ -218,7 +225,8 @@ impl Leave {
         Ok(self.listening.is_some())
     }
 
-    /// The socket listens, as far as leave is concerned.
+    /// Returns true if no lease is needed or the lease term in which the socket started listening
+    /// is still current.
     fn lasts(&self) -> bool {
         self.permit.as_ref().is_none_or(|permit| self.tenure.is_some_and(|tenure| !permit.is_over(tenure)))
     }
@@ -226,7 +234,7 @@ impl Leave {
 
 async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let mut acceptor = acceptor.listed(&listener);
-    // Without a descriptor for it, clients are let in until the address goes.
+    // If the descriptor cannot be duplicated, new clients are admitted until the VIP is removed.
     let _shared = listener.covered.as_ref().and_then(|covered| covered.share(acceptor.fd()).ok());
     let mut leave = Leave { permit: listener.permit.clone(), listening: None, expecting: None, tenure: None };
     let _woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
@@ -234,11 +242,11 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     loop {
         let accepted = poll_fn(|cx| match phase() {
             Phase::Paused | Phase::Stopped => Poll::Ready(None),
-            // What came was reset.
+            // Queued connections to a VIP have been reset, so there is nothing to drain.
             Phase::Draining if listener.permit.is_some() && !listener.outlasts_draining() => {
                 Poll::Ready(None)
             }
-            // What the kernel has completed is still served; then the socket closes.
+            // Serve the connections already in the accept queue, then close the socket.
             Phase::Draining if !listener.outlasts_draining() => match acceptor.poll_accept(cx) {
                 Poll::Ready(accepted) => Poll::Ready(Some(accepted)),
                 Poll::Pending => Poll::Ready(None),
@@ -246,7 +254,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             Phase::Draining | Phase::Running => {
                 let frontend = Listener::current(&mut listener);
                 if listener.is_retired() {
-                    // As when draining: the address is gone by a reload.
+                    // A reload removed this address: drain the accept queue, then close.
                     return match acceptor.poll_accept(cx) {
                         Poll::Ready(accepted) => Poll::Ready(Some(accepted)),
                         Poll::Pending => Poll::Ready(None),
@@ -275,7 +283,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
         .await;
         match accepted {
             None if is_paused(&mut listener) || is_running(&listener) && !leave.lasts() => {
-                // Nobody else holds it but for the moment of a look.
+                // Other references exist only briefly, while `listening` duplicates the socket.
                 let Some(paused) = Arc::into_inner(acceptor) else { return };
                 match paused.pause(&mut leave, || obstacle(&mut listener)).await {
                     Ok(Some(resumed)) => acceptor = resumed.listed(&listener),
@@ -290,7 +298,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             Some(Ok((io, source))) => {
                 let frontend = Listener::current(&mut listener);
                 let (Some(frontend), Some(plan)) = (frontend, current::plan()) else { continue };
-                // A socket bound to one address tells nothing new about its connections.
+                // Only a wildcard socket needs a system call to find the local address.
                 let reached = listener.bound.or_else(|| source.and_then(|_| io.near()));
                 if is_probe(&listener, source, reached) {
                     io.abandon();
@@ -298,7 +306,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                 }
                 let tenure = listener.permit_for(reached).map(Tenure::of);
                 if matches!(tenure, Some(None)) {
-                    // The connection came while the address was this node's, and that is over.
+                    // The connection arrived during a lease term that has since ended.
                     io.abandon();
                     continue;
                 }
@@ -320,7 +328,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
                     _ => tcp::spawn(arrival),
                 }
                 if is_rated {
-                    // A session counts when its task has run.
+                    // Let the session's task run so that it is counted against the rate limit.
                     tokio::task::yield_now().await;
                 }
             }
@@ -329,7 +337,7 @@ async fn accept_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     }
 }
 
-/// Accepts connections of peers, which a task of their section greets.
+/// Accepts connections from peers and passes them to their section's task for the handshake.
 async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     let acceptor = acceptor.listed(&listener);
     let _woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
@@ -338,7 +346,7 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
             while let Some(next) = listener.successor.load_full() {
                 listener = next;
             }
-            // When the process drains, a successor listens at the same address.
+            // While this process drains, its successor listens on the same address.
             if phase() >= Phase::Draining || listener.is_retired() {
                 return Poll::Ready(None);
             }
@@ -357,7 +365,8 @@ async fn peers_loop(mut listener: Arc<Listener>, acceptor: Acceptor) {
     }
 }
 
-/// Ready when limits per second allow another connection; else the task is woken when to ask again.
+/// Returns `Ready` if the rate limits allow another connection. Otherwise schedules a wake-up for
+/// the next attempt.
 fn poll_rates(
     pause: &mut Deadline,
     plan: &Plan,
@@ -381,16 +390,16 @@ fn poll_rates(
     }
 }
 
-/// A reason for which a listener accepts nothing for now, but may again.
+/// The reason why a listener is temporarily not accepting connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Obstacle {
-    /// The address is another node's.
+    /// This node does not hold the lease for the VIP.
     Leave,
     /// The process or the frontend is paused.
     Pause,
 }
 
-/// The obstacle that keeps a listener from accepting for now.
+/// Returns the reason why the listener is paused, if it is.
 fn obstacle(listener: &mut Arc<Listener>) -> Option<Obstacle> {
     let frontend = Listener::current(listener);
     let is_closed = frontend.is_some_and(|frontend| !frontend.gate.is_open());
@@ -407,12 +416,13 @@ fn is_paused(listener: &mut Arc<Listener>) -> bool {
     obstacle(listener).is_some()
 }
 
-/// Connections are accepted here, if nothing else is in the way.
+/// Returns true if the engine is running and the listener has not been removed.
 fn is_running(listener: &Listener) -> bool {
     phase() == Phase::Running && !listener.is_retired()
 }
 
-/// This node itself looks whether clients would be served: that is no session.
+/// Returns true if the connection is this node's own listener self-test, which is not counted as a
+/// session.
 #[inline]
 fn is_probe(listener: &Listener, source: Option<SocketAddr>, reached: Option<SocketAddr>) -> bool {
     match (&listener.probe, source) {
@@ -421,12 +431,13 @@ fn is_probe(listener: &Listener, source: Option<SocketAddr>, reached: Option<Soc
     }
 }
 
-/// The address is this node's now.
+/// Returns true if the listener needs no lease or this node currently holds it.
 fn is_permitted(listener: &Listener) -> bool {
     listener.permit.as_ref().is_none_or(Permit::is_granted)
 }
 
-/// Out of descriptors or memory: wait a little, for the socket stays readable. Others concern one connection only.
+/// Handles an accept error. Backs off if descriptors or memory ran out, because the socket stays
+/// readable. Other errors affect only one connection.
 pub(super) async fn refused(listener: &Listener, error: &io::Error) {
     if matches!(error.raw_os_error(), Some(libc::EMFILE | libc::ENFILE | libc::ENOBUFS | libc::ENOMEM)) {
         tracing::warn!(address = listener.address, %error, "cannot accept for now");

@@ -35,9 +35,11 @@ impl<'a> Admission<'a> {
     }
 }
 
-/// Fingerprints a frontend's connection and session rules together with all that they refer to.
+/// Fingerprints a frontend's connection and session rules together with everything that they
+/// reference.
 ///
-/// References are found by name in the rules' text. A false match only closes connections needlessly.
+/// References are found by name in the rules' text. A false match only closes connections
+/// needlessly.
 fn rules(plan: &Plan, proxy: &Proxy) -> u64 {
     let mut text = said(&(&proxy.tcp_request_connection, &proxy.tcp_request_session));
     let mentions = |text: &str, name: &str| text.contains(&name.escape_debug().to_string());

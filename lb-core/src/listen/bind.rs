@@ -1,7 +1,8 @@
-//! Sockets of `bind` lines (manual 5.1).
+//! Creates the sockets of `bind` lines (manual 5.1).
 //!
-//! Each traffic thread gets a socket of its own per TCP address (`SO_REUSEPORT`), so that the kernel spreads
-//! connections. Unix sockets and inherited descriptors are shared: each thread gets a duplicate.
+//! Each traffic thread gets its own socket per TCP address (`SO_REUSEPORT`), so that the kernel
+//! distributes connections. Unix sockets and inherited descriptors are shared: each thread gets a
+//! duplicate.
 
 use super::{Offered, succession};
 use crate::compile::{BindSpec, Plan};
@@ -18,58 +19,60 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 
-/// A `bind` line that could not be had.
+/// A failure to create the socket of a `bind` line.
 #[derive(Debug, thiserror::Error)]
 #[error("Binding [{place}] for {kind} {proxy}: protocol {protocol}: {what} ({error}){} [{address}].",
     if protocol.starts_with("tcp") { " for" } else { "" })]
 pub struct BindError {
-    /// `frontend` or `proxy`.
+    /// The section type for the message, such as `frontend` or `proxy`.
     pub kind: &'static str,
-    /// The name.
+    /// The name of the proxy.
     pub proxy: String,
-    /// Where the line stands.
+    /// The location of the `bind` line.
     pub place: Place,
-    /// HAProxy's name of the protocol.
+    /// HAProxy's name for the protocol, such as `tcpv4`.
     pub protocol: &'static str,
-    /// What failed, in HAProxy's words.
+    /// The operation that failed, in HAProxy's wording.
     pub what: &'static str,
-    /// The system's reason.
+    /// The underlying OS error.
     pub error: io::Error,
-    /// The address.
+    /// The address that could not be bound.
     pub address: String,
 }
 
-/// Listening sockets of a plan, or of one of its threads: the listener and its sockets.
+/// The listening sockets of a plan or of one thread, grouped by listener.
 #[derive(Debug, Default)]
 pub struct Sockets {
     pub(super) all: Vec<(Arc<Listener>, Vec<Socket>)>,
 }
 
 impl Sockets {
-    /// How many sockets there are.
+    /// Returns the total number of sockets.
     pub fn len(&self) -> usize {
         self.all.iter().map(|(_, sockets)| sockets.len()).sum()
     }
 
-    /// Adds others.
+    /// Appends the sockets of `others`.
     pub(crate) fn extend(&mut self, others: Self) {
         self.all.extend(others.all);
     }
 
-    /// True for none.
+    /// Returns true if there are no listeners.
     pub fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
-    /// The descriptors, to be passed to the process that runs the plan ([`Self::received`]).
+    /// Returns the file descriptors, for passing to the process that runs the plan
+    /// ([`Self::received`]).
     pub fn into_fds(self) -> Vec<OwnedFd> {
         self.all.into_iter().flat_map(|(_, sockets)| sockets).map(OwnedFd::from).collect()
     }
 
-    /// The sockets that another process bound with [`bind_new`] for the same plan.
+    /// Rebuilds the set from descriptors that another process bound with [`bind_new`] for the same
+    /// plan.
     ///
     /// # Errors
-    /// There are more or fewer than the plan asks for.
+    /// Fails if the number of descriptors does not match the plan.
     pub fn received(known: &[String], plan: &Plan, fds: Vec<OwnedFd>) -> io::Result<Self> {
         let mut fds = fds.into_iter();
         let mut sockets = Self::default();
@@ -91,7 +94,7 @@ impl Sockets {
         Ok(sockets)
     }
 
-    /// A set for each thread.
+    /// Splits the sockets into one set per thread, duplicating those that are shared.
     pub(crate) fn split(self, threads: usize) -> io::Result<Vec<Self>> {
         let mut sets: Vec<Self> = (0..threads).map(|_| Self::default()).collect();
         for (listener, mut sockets) in self.all {
@@ -116,12 +119,14 @@ impl Sockets {
     }
 }
 
-/// Binds every address of a plan that another process did not give, collecting all errors.
+/// Binds every address of a plan, reusing the sockets `offered` by another process. Collects all
+/// errors.
 pub fn bind(plan: &Plan, offered: &Offered) -> Result<Sockets, Vec<BindError>> {
     bind_specs(plan.binds.iter(), plan.threads, offered)
 }
 
-/// Binds the addresses of a plan that are not `known` ([`super::addresses`] of the running one), collecting all errors.
+/// Binds the addresses of a plan that are not in `known` ([`super::addresses`] of the active plan).
+/// Collects all errors.
 pub fn bind_new(known: &[String], plan: &Plan) -> Result<Sockets, Vec<BindError>> {
     bind_specs(succession::new(known, plan).into_iter(), plan.threads, &Offered::default())
 }
@@ -159,7 +164,7 @@ fn protocol(address: &Address) -> &'static str {
     }
 }
 
-/// The error without Rust's `(os error N)`, as C programs print it.
+/// Strips Rust's `(os error N)` suffix so that the error reads like `strerror` output.
 fn plain(error: io::Error) -> io::Error {
     match error.raw_os_error() {
         Some(code) => io::Error::other(nix::errno::Errno::from_raw(code).desc()),
@@ -203,13 +208,13 @@ fn bind_one(spec: &BindSpec, threads: usize, offered: &Offered) -> Result<Vec<So
             listen(spec, socket).map(|socket| vec![socket])
         }
         Address::Fd(fd) => inherited(*fd).map(|socket| vec![socket]),
-        // Connections of a reverse listener are made by lb itself.
+        // A reverse HTTP listener has no socket; lb opens its connections itself.
         Address::Other(..) if spec.listener.calls.is_some() => Ok(Vec::new()),
         _ => Err(("unsupported address", io::ErrorKind::Unsupported.into())),
     }
 }
 
-/// Addresses that a host stands for; names are resolved once, at start.
+/// Resolves a host to socket addresses. Hostnames are resolved only once, at bind time.
 fn inet_addresses(host: &Host, port: u16) -> Result<Vec<SocketAddr>, Failure> {
     Ok(match host {
         Host::Any | Host::AnyV4 => vec![SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), port)],
@@ -243,7 +248,7 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     }
     let held = spec.listener.permit.is_some();
     if held {
-        // The address may be on no interface of this machine now.
+        // The VIP may not be assigned to any local interface yet.
         let free =
             if address.is_ipv4() { socket.set_freebind_v4(true) } else { socket.set_freebind_v6(true) };
         free.map_err(|error| ("cannot bind to an address that may be elsewhere", error))?;
@@ -251,23 +256,23 @@ fn inet(spec: &BindSpec, address: SocketAddr) -> Result<Socket, Failure> {
     prepare(spec, &socket)?;
     socket.bind(&address.into()).map_err(|error| ("cannot bind socket", error))?;
     if held {
-        // The thread that accepts on it listens, once it may.
+        // The accepting thread calls `listen` once this node holds the lease.
         socket.set_nonblocking(true).map_err(|error| ("cannot make socket non-blocking", error))?;
         return Ok(socket);
     }
     listen(spec, socket)
 }
 
-/// A socket that another process has bound. It may have been paused since.
+/// Configures a socket bound by another process and listens on it again, in case it was paused.
 fn adopt_inet(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
     prepare(spec, &socket)?;
     listen(spec, socket)
 }
 
-/// Sets what a bound socket may be told as well.
+/// Sets the socket options that can also be changed after binding.
 fn prepare(spec: &BindSpec, socket: &Socket) -> Result<(), Failure> {
     let options = &spec.options;
-    // Accepted connections inherit it.
+    // Accepted connections inherit `TCP_NODELAY`.
     socket.set_tcp_nodelay(true).map_err(|error| ("cannot create receiving socket", error))?;
     if let Some(mss) = options.mss.and_then(|mss| u32::try_from(mss.abs()).ok()) {
         socket.set_tcp_mss(mss).map_err(|error| ("cannot set MSS", error))?;
@@ -294,7 +299,8 @@ fn listen(spec: &BindSpec, socket: Socket) -> Result<Socket, Failure> {
     Ok(socket)
 }
 
-/// Binds beside the final path and renames over it, so that a connect never meets a missing socket.
+/// Binds to a temporary path and renames it into place, so that clients never find the socket
+/// missing.
 fn unix(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
     let options = &spec.options;
     let temporary = format!("{path}.{}.tmp", std::process::id());
@@ -338,7 +344,7 @@ fn unix(spec: &BindSpec, path: &str) -> Result<Socket, Failure> {
     listening
 }
 
-/// A listening socket that the parent process opened (`fd@N`).
+/// Adopts a socket inherited from the parent process (`fd@N`).
 fn inherited(fd: i32) -> Result<Socket, Failure> {
     let borrow = || -> io::Result<Socket> {
         let fd: BorrowedFd<'_> = crate::sys::inherited_fd(fd)?;

@@ -1,5 +1,5 @@
-//! Connections that lb makes so that requests come by them (manual 5.1 "rhttp@", "nbconn"): whoever is reached there takes lb
-//! for one of its servers.
+//! Active reverse HTTP (manual 5.1 "rhttp@", "nbconn"): lb opens connections and then serves the
+//! requests that arrive on them. The remote proxy treats lb as one of its servers.
 
 use crate::arrival::Arrival;
 use crate::compile::fixed_name;
@@ -17,17 +17,17 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-/// The shortest time from one attempt to the next.
+/// Minimum interval between connection attempts.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Starts a task for each connection that this thread keeps.
+/// Spawns one task for each of the `nbconn` connections assigned to this thread.
 pub(super) fn start(listener: &Arc<Listener>, calls: &Calls) {
     let Some(threads) = current::plan().map(|plan| plan.threads.max(1)) else { return };
     let mine = (0..calls.connections as usize).filter(|number| number % threads == thread::index() % threads);
     mine.for_each(|_| drop(crate::task::spawn(keep(Arc::clone(listener)))));
 }
 
-/// Has there be a connection until the line is gone, or the process stops.
+/// Keeps one reverse connection open until its `bind` line is removed or the process stops.
 async fn keep(mut listener: Arc<Listener>) {
     let _woken = poll_fn(|cx| Poll::Ready(with_waker(cx.waker()))).await;
     let mut pause = Deadline::default();
@@ -53,7 +53,7 @@ async fn keep(mut listener: Arc<Listener>) {
     }
 }
 
-/// Serves what comes by a connection, to its end.
+/// Serves requests on a reverse connection until it closes.
 async fn serve(listener: &mut Arc<Listener>, arrival: Arrival) {
     let connected = Arc::clone(listener);
     let Some(calls) = &connected.calls else { return };
@@ -64,7 +64,7 @@ async fn serve(listener: &mut Arc<Listener>, arrival: Arrival) {
     calls.standing.fetch_sub(1, Relaxed);
 }
 
-/// A connection to the server, as if a client had made it.
+/// Connects to the remote server and presents the connection as if a client had opened it.
 async fn call(listener: &Arc<Listener>, frontend: Arc<Frontend>) -> Option<Arrival> {
     let plan = current::plan()?;
     let (io, to) = open(&plan, listener.calls.as_ref()?).await?;
@@ -88,7 +88,7 @@ async fn open(plan: &Plan, calls: &Calls) -> Option<(Io, Option<SocketAddr>)> {
     Some((io, at))
 }
 
-/// What the log is told of a line's connections.
+/// The state of a reverse listener, as reported in the log.
 #[derive(Clone, Copy)]
 #[repr(u8)]
 enum Told {
@@ -97,7 +97,8 @@ enum Told {
     Error,
 }
 
-/// Tells the frontend's log, in HAProxy's words, where that is news.
+/// Logs a state change to the frontend's log in HAProxy's wording. Repeats of the same state are
+/// suppressed.
 fn say(listener: &mut Arc<Listener>, news: Told) {
     let Some(frontend) = Listener::current(listener) else { return };
     let Some(calls) = &listener.calls else { return };

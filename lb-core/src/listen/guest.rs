@@ -1,4 +1,5 @@
-//! Sessions of the runtime API: accepted on `stats socket` lines, or handed over by the master socket.
+//! Runs runtime API sessions, either accepted on a `stats socket` or forwarded from the master
+//! socket.
 
 use super::accept::{Acceptor, listening, refused};
 use super::handover;
@@ -15,15 +16,16 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::net::UnixStream;
 
-/// A session of the runtime API: its socket, what it may do, and what its client has said.
+/// A forwarded runtime API session: its socket, its privilege level and the bytes already read.
 pub(crate) type Visitor = (OwnedFd, admin::Level, Vec<u8>);
 
-/// Serves a session of the runtime API that came by another way than a `stats socket`.
+/// Serves a runtime API session that was forwarded from the master socket.
 pub fn receive((socket, level, said): Visitor, admin: &Arc<admin::Context>) {
     let admin = Arc::clone(admin);
     match Io::adopt(socket) {
         Ok(io) => {
-            // A client of the master socket has the whole process.
+            // Clients of the master socket have full control of the process, including
+            // `cluster-write`.
             let by = By { socket: "master CLI".to_owned(), peer: peer(&io, None) };
             let guest = Guest { level, shares: true, by };
             crate::task::spawn(session(io, None, 0, (guest, false), admin, said));
@@ -32,7 +34,7 @@ pub fn receive((socket, level, said): Visitor, admin: &Arc<admin::Context>) {
     }
 }
 
-/// The client at the other end, as `show cluster events` tells it.
+/// Describes the remote client, as shown by `show cluster events`.
 fn peer(io: &Io, source: Option<SocketAddr>) -> String {
     match (io, source) {
         (_, Some(source)) => source.to_string(),
@@ -44,8 +46,8 @@ fn peer(io: &Io, source: Option<SocketAddr>) -> String {
     }
 }
 
-/// A session of the runtime API, which operators see and end as any. `rights`: who is served, and whether it may take all
-/// listening sockets.
+/// Runs a runtime API session and registers it for `show sess` and `shutdown session`. `exposes`
+/// allows the client to take the listening sockets (`expose-fd listeners`).
 async fn session(
     mut io: Io,
     source: Option<SocketAddr>,
@@ -56,7 +58,7 @@ async fn session(
 ) {
     let entry = Entry::session(source, listener, &roll::waker().await);
     tokio::select! {
-        // One whose client went away has nobody to tell.
+        // Ignore I/O errors: the client is gone, so they cannot be reported.
         end = admin::resume(&mut io, guest, &context, said) => match (end, &mut io) {
             (Ok(End::Sockets), Io::Unix(stream)) if exposes => surrender(stream, &context).await,
             _ => {}
@@ -65,7 +67,8 @@ async fn session(
     }
 }
 
-/// Gives all listening sockets to the process that takes over. This one goes on accepting until it is told to stop.
+/// Sends all listening sockets to the process that is taking over. This process keeps accepting
+/// until it is signalled to stop.
 async fn surrender(stream: &mut UnixStream, context: &admin::Context) {
     let threads = context.errands.ask(listening).await;
     let sockets: Vec<Socket> = threads.into_iter().flatten().flatten().collect();
@@ -78,7 +81,8 @@ async fn surrender(stream: &mut UnixStream, context: &admin::Context) {
     }
 }
 
-/// Accepts sessions of the runtime API, also while traffic is paused or drained: operators watch just then.
+/// Accepts runtime API sessions, even while traffic is paused or draining, since operators need
+/// access at those times.
 pub(super) async fn admin_loop(
     context: Arc<admin::Context>,
     mut listener: Arc<Listener>,

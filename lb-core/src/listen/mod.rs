@@ -1,4 +1,4 @@
-//! Listening sockets: binding them, and accepting on them.
+//! Binds listening sockets and accepts connections on them.
 
 mod accept;
 mod admission;

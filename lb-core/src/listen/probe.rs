@@ -1,9 +1,12 @@
-//! Whether clients of addresses that are not always this node's would be served here: each place where they are listened on is
-//! connected to, ten times a second while the node has the addresses or something is wrong, else when the cluster asks. Whoever accepts
-//! knows such a connection by its source, and it is no session.
+//! Self-test of the VIP listeners, which determines whether this node is eligible to hold a VIP.
 //!
-//! Only what is certain counts. A full queue or a limit of connections keeps a node fit: another would fill up as well. So does a
-//! backend without servers, unless other nodes reach some of them.
+//! Each listener is probed with a local connection: ten times per second while this node holds the
+//! VIP or the test is failing, otherwise rarely or on request from the cluster. The accept loop
+//! recognises probes by their source address and does not count them as sessions.
+//!
+//! Only definite failures count. A full accept queue or a connection limit leaves the node healthy,
+//! because another node would fill up too. So does a backend without usable servers, unless other
+//! nodes can reach some of them.
 
 use crate::check::ProbePolicy;
 use crate::compile::Plan;
@@ -19,23 +22,24 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
-/// How long it is between two looks ...
+/// Probe interval while this node holds the VIP or the self-test is failing.
 const EACH: Duration = Duration::from_millis(100);
-/// ... and, unless the cluster asks, while all is well and the addresses are elsewhere.
+/// Probe interval while the self-test passes and another node holds the VIP, unless the cluster
+/// requests a probe.
 const ELSEWHERE: Duration = Duration::from_secs(2);
 
-/// A listener that says whether clients are served.
+/// A listener whose self-test determines eligibility for a VIP.
 pub(crate) struct Watched<'a> {
     pub(crate) listener: &'a Arc<Listener>,
-    /// The frontend's name.
+    /// The name of the listener's frontend.
     pub(crate) frontend: &'a str,
     pub(crate) probe: &'a Arc<Probe>,
-    /// Leave to answer at the addresses whose clients come there.
+    /// The listen leases of the VIPs that this listener serves.
     pub(crate) permits: Vec<Permit>,
 }
 
-/// The listeners of a plan that say whether clients are served: those at the addresses themselves; where there are none, those at
-/// all addresses.
+/// Selects the listeners to probe: those bound to a VIP, or wildcard listeners for VIP groups that
+/// have none.
 pub(crate) fn watched(plan: &Plan) -> Vec<Watched<'_>> {
     let own = |permit: &Permit| {
         let probed = plan.binds.iter().filter(|spec| spec.listener.probe.is_some());
@@ -56,30 +60,31 @@ pub(crate) fn watched(plan: &Plan) -> Vec<Watched<'_>> {
     probed.filter(|watched| !watched.permits.is_empty()).collect()
 }
 
-/// What it takes to watch one listener.
+/// The task that probes one listener.
 pub(crate) struct Watcher {
     pub(crate) listener: Arc<Listener>,
-    /// The frontend's name.
+    /// The name of the listener's frontend.
     pub(crate) frontend: String,
     pub(crate) probe: Arc<Probe>,
-    /// Where complaints go; one, where the listener is at its addresses alone.
+    /// The leases on which failures are recorded. There is only one if the listener is bound to a
+    /// VIP.
     pub(crate) permits: Vec<Permit>,
     pub(crate) phase: watch::Receiver<Phase>,
     pub(crate) errands: Errands,
-    /// Knows what other nodes see of servers.
+    /// Provides the server health observed by other nodes.
     pub(crate) probes: Arc<dyn ProbePolicy>,
 }
 
-/// Why clients are not served.
+/// The reason why the self-test failed.
 enum Trouble {
-    /// Clients are not let in.
+    /// The listener does not accept connections.
     Closed,
-    /// Other nodes reach servers of this backend, of which this node reaches none.
+    /// This node cannot reach any server of the named backend, but other nodes can.
     CutOff(String),
 }
 
 impl Watcher {
-    /// Watches it, until a reload has another in its place.
+    /// Probes the listener until a reload replaces or removes it.
     pub(crate) async fn watch(mut self) {
         let (mut complaints, mut failures): (Vec<Complaint>, u32) = (Vec::new(), 0);
         while self.listener.successor.load().is_none() && !self.listener.is_retired() {
@@ -92,7 +97,8 @@ impl Watcher {
                     complaints.extend(self.permits.iter().map(Permit::complain));
                 }
                 failures = failures.saturating_add(1);
-                // A listener that has just got its leave may not listen yet.
+                // Log only on the second failure: a listener that has just got its lease may not be
+                // listening yet.
                 if failures == 2 {
                     self.tell(
                         Severity::Warning,
@@ -114,7 +120,7 @@ impl Watcher {
         }
     }
 
-    /// Waits until it is time for the next look.
+    /// Waits until the next probe is due.
     async fn pause(&self, is_troubled: bool) {
         if is_troubled || self.permits.iter().any(Permit::is_granted) {
             return sleep(EACH).await;
@@ -129,7 +135,8 @@ impl Watcher {
         );
     }
 
-    /// The first backend of the frontend whose servers other nodes reach, and this one does not.
+    /// Returns the first backend of the frontend whose servers are reachable from other nodes but
+    /// not from this one.
     fn cut_off(&self) -> Option<String> {
         let is_cut_off = |backend: &&Arc<Backend>| {
             let servers = backend.servers.load();
@@ -144,7 +151,7 @@ impl Watcher {
     async fn is_served(&mut self) -> bool {
         let phase = *self.phase.borrow();
         if phase != Phase::Running {
-            // An end has its own order.
+            // Only a pause counts as a failure; shutdown has its own handover sequence.
             return phase != Phase::Paused;
         }
         let mut current = Arc::clone(&self.listener);
@@ -154,7 +161,7 @@ impl Watcher {
         let permit = self.listener.permit.clone();
         let tenure = permit.as_ref().map(Permit::tenure);
         if tenure == Some(None) {
-            // Nobody is to listen there now.
+            // Without the lease, the socket is not expected to be listening.
             return true;
         }
         match self.probe.connect().await {
@@ -162,19 +169,20 @@ impl Watcher {
             Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
                 permit.as_ref().map(Permit::tenure) != tenure
             }
-            // The queue is full.
+            // A timeout means that the accept queue is full.
             Err(error) if error.kind() == io::ErrorKind::TimedOut => self.threads_turn().await,
-            // This says nothing about who listens.
+            // Other errors give no information about the listener.
             Err(_) => true,
         }
     }
 
-    /// The threads are there that accept.
+    /// Returns true if every traffic thread responds to a no-op message.
     async fn threads_turn(&self) -> bool {
         !self.errands.ask(|| ()).await.contains(&None)
     }
 
-    /// Waits until somebody has closed it, for as long as the threads are there that should.
+    /// Waits for the accept loop to close the probe connection. Returns false if the traffic
+    /// threads stop responding.
     async fn is_accepted(&self, mut stream: TcpStream) -> bool {
         let mut byte = [0];
         while timeout(PATIENCE, stream.read(&mut byte)).await.is_err() {
@@ -218,7 +226,7 @@ mod tests {
             ["127.0.0.1:81", "127.0.0.1:83"]
         );
         assert!(places(" bind 127.0.0.1:82").is_empty());
-        // A connection from this machine would not come by that interface.
+        // A local connection would not arrive through that interface.
         assert!(places(" bind 127.0.9.9:80 interface eth0").is_empty());
     }
 

@@ -1,4 +1,4 @@
-//! Addresses across a reload: which stay, which are new, which are gone.
+//! Matches listening addresses across a reload to find those that are kept, added or removed.
 
 use super::admission::Admission;
 use crate::compile::{BindSpec, Plan};
@@ -7,12 +7,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What a reload makes of the addresses that there are.
+/// The difference between the listeners of two plans.
 #[derive(Debug, Default)]
 struct Successions<'a> {
-    /// Listeners that stay: what accepted there, and what does now.
+    /// The (old, new) pairs of listeners whose address is kept.
     kept: Vec<(&'a BindSpec, &'a BindSpec)>,
-    /// Listeners to be given up.
+    /// Listeners whose address was removed.
     gone: Vec<&'a Arc<Listener>>,
 }
 
@@ -34,12 +34,12 @@ impl<'a> Successions<'a> {
     }
 }
 
-/// The addresses of a plan, as [`super::bind_new`] compares them.
+/// Returns the keys by which [`super::bind_new`] compares a plan's listening addresses.
 pub fn addresses(plan: &Plan) -> Vec<String> {
     plan.binds.iter().map(key).collect()
 }
 
-/// The addresses of a plan that are not among those known.
+/// Returns the listeners of `plan` whose addresses are not in `known`.
 pub(super) fn new<'a>(known: &[String], plan: &'a Plan) -> Vec<&'a BindSpec> {
     let mut before: HashMap<&str, usize> = HashMap::new();
     for address in known {
@@ -55,7 +55,8 @@ pub(super) fn new<'a>(known: &[String], plan: &'a Plan) -> Vec<&'a BindSpec> {
     plan.binds.iter().filter(|spec| is_new(spec)).collect()
 }
 
-/// What makes two `bind` lines ask for the same socket. A stats socket is none of a frontend's.
+/// Returns a key that is equal for `bind` lines that can share a socket. A stats socket never
+/// matches a frontend's.
 fn key(spec: &BindSpec) -> String {
     let options = &spec.options;
     let family = (options.v6only, options.v4v6);
@@ -63,7 +64,8 @@ fn key(spec: &BindSpec) -> String {
     format!("{:?} {:?} {family:?} {level} {peers} {:?}", spec.address, options.interface, options.nbconn)
 }
 
-/// Lets the listeners of the new plan take over from those of the running one.
+/// Links each listener of the `running` plan to its successor in `plan`, and retires those without
+/// one.
 pub fn hand_over(running: &Plan, plan: &Plan) {
     let all = Successions::between(running, plan);
     let (admitted, admitting) = (Admission::of(running), Admission::of(plan));
@@ -76,7 +78,7 @@ pub fn hand_over(running: &Plan, plan: &Plan) {
             before.closing.store(true, Ordering::Release);
         }
         before.successor.store(Some(Arc::clone(&spec.listener)));
-        // Connections move on when they find no frontend here.
+        // Connections switch to the successor when they find this listener's frontend unset.
         before.frontend.store(None);
     }
     for gone in all.gone {

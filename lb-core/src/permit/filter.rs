@@ -1,11 +1,11 @@
-//! Requests for connections that a listening socket passes over without a word. The client's system asks again after a second, and
-//! by then finds the node that has the address.
+//! A BPF socket filter that silently drops SYN packets. The client retransmits after a second and
+//! then reaches the new VIP holder.
 
 use socket2::{SockFilter, Socket};
 use std::io;
 use std::net::IpAddr;
 
-/// Instructions of the kernel's packet filter.
+/// Classic BPF opcodes.
 const LOAD_BYTE: u16 = 0x30;
 const LOAD_WORD: u16 = 0x20;
 const AND: u16 = 0x54;
@@ -14,19 +14,19 @@ const JUMP_IF_EQUAL: u16 = 0x15;
 const JUMP_IF_SET: u16 = 0x45;
 const RETURN: u16 = 0x06;
 
-/// Offset of the flags in a TCP header, and the flag of a first packet.
+/// Offset of the flags byte in the TCP header, and the SYN bit.
 const FLAGS: u32 = 13;
 const SYN: u32 = 2;
-/// Where the IP header begins, for the filter.
+/// Offset at which a filter finds the IP header (`SKF_NET_OFF`).
 const IP: u32 = 0xfff0_0000;
-/// How much of a packet passes: all of it, or nothing.
+/// Filter return values: accept the whole packet, or drop it.
 const ALL: u32 = u32::MAX;
 const NOTHING: u32 = 0;
 
-/// Has a listening TCP socket pass over requests for connections to these addresses; none: to any.
+/// Makes a listening TCP socket drop SYNs addressed to `to`, or all SYNs if `to` is empty.
 ///
 /// # Errors
-/// The system's.
+/// Fails if the filter cannot be attached.
 pub(super) fn ignore(socket: &Socket, to: &[IpAddr]) -> io::Result<()> {
     socket.attach_filter(&program(to))
 }
@@ -47,7 +47,8 @@ fn program(to: &[IpAddr]) -> Vec<SockFilter> {
             IpAddr::V6(ip) => {
                 for (offset, part) in (0..4_u8).zip(ip.octets().chunks_exact(4)) {
                     let part = part.iter().fold(0, |word, byte| word << 8 | u32::from(*byte));
-                    // Past the other parts of this address, and the return behind them.
+                    // On a mismatch, skip the remaining words of this address and its return
+                    // instruction.
                     let past = 7 - 2 * offset;
                     six.push(step(LOAD_WORD, 0, 0, IP + 24 + 4 * u32::from(offset)));
                     six.push(step(JUMP_IF_EQUAL, 0, past, part));
@@ -72,7 +73,7 @@ mod tests {
     use std::net::{SocketAddr, TcpListener, TcpStream};
     use std::time::Duration;
 
-    /// Connects within a moment; an error says that nobody has answered.
+    /// Returns true if a connection succeeds quickly. Any failure must be a timeout.
     fn connects(to: &str, port: u16) -> bool {
         let to = SocketAddr::new(to.parse().unwrap(), port);
         match TcpStream::connect_timeout(&to, Duration::from_millis(100)) {

@@ -1,27 +1,27 @@
-//! Whether a frontend accepts connections: commands pause it, open it again, or shut it.
+//! The enabled, disabled or shut-down state of a frontend, as set through the runtime API.
 
 use serde::{Deserialize, Serialize};
 use std::sync::atomic::{AtomicU8, Ordering};
 
-/// What a frontend does with new connections.
+/// Whether a frontend accepts new connections.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum Entrance {
     /// The frontend accepts connections.
     #[default]
     Open = 0,
-    /// The addresses refuse them for now (`disable frontend`).
+    /// The frontend refuses connections until it is enabled again (`disable frontend`).
     Paused = 1,
     /// The frontend's addresses refuse connections until a reload (`shutdown frontend`).
     Shut = 2,
 }
 
-/// A frontend's entrance. It outlives plans.
+/// The atomically shared state of a frontend. It survives reloads.
 #[derive(Debug, Default)]
 pub struct Gate(AtomicU8);
 
 impl Gate {
-    /// The entrance's present state.
+    /// Returns the frontend's current state.
     #[inline]
     pub fn get(&self) -> Entrance {
         match self.0.load(Ordering::Relaxed) {
@@ -31,12 +31,12 @@ impl Gate {
         }
     }
 
-    /// Changes it; who accepts finds out when it is woken.
+    /// Sets the frontend's state. Accept loops notice the change when they are next woken.
     pub fn set(&self, entrance: Entrance) {
         self.0.store(entrance as u8, Ordering::Relaxed);
     }
 
-    /// Connections are accepted.
+    /// Returns true if the frontend accepts connections.
     #[inline]
     pub fn is_open(&self) -> bool {
         self.get() == Entrance::Open

@@ -1,5 +1,7 @@
-//! Leave to answer at addresses that are not always this node's. It ends by itself: whoever grants it says until when.
-//! Whoever withdraws it finds nobody listening there when that returns.
+//! Listen leases: time-limited permission to accept connections on a VIP.
+//!
+//! A lease expires by itself at the deadline set when it was granted. Once a revocation returns, no
+//! socket is listening under that lease.
 
 mod filter;
 mod gate;
@@ -24,35 +26,37 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 use tokio::sync::{Notify, watch};
 
-/// Whether to listen on some addresses now; clones are the same. Nothing is granted at first.
+/// A lease to listen on a group of VIPs. Clones share the same state. A new lease starts out not
+/// granted.
 #[derive(Clone, Debug)]
 pub struct Permit(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    /// The instants count from here.
+    /// The instant from which `until` is measured.
     origin: Instant,
-    /// Nanoseconds until the end; 0: withdrawn.
+    /// Expiry time in nanoseconds since `origin`, or 0 if the lease is revoked.
     until: AtomicU64,
-    /// Counts tenures, so that none is taken for another that followed it unseen.
+    /// Number of the current lease term, so that consecutive terms differ even if the gap between
+    /// them went unobserved.
     number: AtomicU64,
-    /// Tells of beginnings and of withdrawals. Ends by time are found by waiting for them.
+    /// Signals grants and revocations. Expiry is not signalled; waiters use a timer for it.
     turns: watch::Sender<()>,
-    /// Whether clients are served is to be looked at now.
+    /// Signals a request to run the listener self-test immediately.
     asked: Notify,
-    /// Sockets that listen by it.
+    /// Sockets that are listening under this lease.
     sockets: Mutex<Vec<Weak<Socket>>>,
-    /// Sockets that listen as soon as it is granted, and how many clients may wait at each.
+    /// Sockets that start listening when the lease is granted, each with its backlog.
     waiting: Mutex<Vec<(Weak<Socket>, i32)>>,
-    /// Sockets that listen at other addresses as well.
+    /// Wildcard sockets, each with the VIPs of this lease that it covers.
     shared: Mutex<Vec<(Weak<SharedSocket>, Vec<IpAddr>)>>,
-    /// What runs by it: what began before it was to part, and what began since.
+    /// Counts of active work under this lease, started before and after draining began.
     running: [AtomicUsize; 2],
-    /// The tenure is to end, and what runs may end before.
+    /// Whether the lease term is draining, so that active work should finish early.
     parts: AtomicBool,
-    /// Nothing more begins.
+    /// Whether new connections are being refused.
     refuses: AtomicBool,
-    /// Places where clients are not served.
+    /// Number of listeners whose self-test is failing.
     complaints: AtomicUsize,
 }
 
@@ -76,7 +80,7 @@ impl Default for Permit {
 }
 
 impl Permit {
-    /// Grants it until then, or prolongs it. For one caller at a time.
+    /// Grants or extends the lease until `until`. Must not be called concurrently.
     pub fn grant(&self, until: Instant) {
         let nanos = u64::try_from(until.saturating_duration_since(self.0.origin).as_nanos());
         let begins = self.left().is_none();
@@ -90,7 +94,8 @@ impl Permit {
         }
     }
 
-    /// Has all that wait for leave listen: their threads hear of it later than clients may come.
+    /// Starts listening on all waiting sockets immediately, because clients may arrive before the
+    /// traffic threads are notified.
     fn begin(&self) {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         let waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -100,7 +105,8 @@ impl Permit {
         for (socket, backlog) in
             waiting.iter().filter_map(|(socket, backlog)| Some((socket.upgrade()?, *backlog)))
         {
-            // A socket without a filter says so. Whoever accepts tells of what else is wrong.
+            // Detaching fails harmlessly if there is no filter. The accept loop reports any
+            // `listen` error.
             let _ = socket.detach_filter();
             if socket.listen(backlog).is_ok() {
                 sockets.push(Arc::downgrade(&socket));
@@ -108,10 +114,11 @@ impl Permit {
         }
     }
 
-    /// Has a socket listen from the moment on in which leave is granted, for as long as the result lives.
+    /// Registers a socket to start listening as soon as the lease is granted. Dropping the result
+    /// cancels the registration.
     ///
     /// # Errors
-    /// There are no more descriptors.
+    /// Fails if the descriptor cannot be duplicated.
     pub(crate) fn expect(&self, socket: &Socket, backlog: i32) -> io::Result<Arc<Socket>> {
         let kept = Arc::new(socket.try_clone()?);
         let mut waiting = self.0.waiting.lock().unwrap_or_else(PoisonError::into_inner);
@@ -120,7 +127,7 @@ impl Permit {
         Ok(kept)
     }
 
-    /// Ends it now: no socket listens by it any more.
+    /// Revokes the lease immediately and stops listening on all its sockets.
     pub fn withdraw(&self) {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.until.store(0, Ordering::Release);
@@ -131,16 +138,17 @@ impl Permit {
         self.0.turns.send_replace(());
     }
 
-    /// Has a socket listen, for as long as the result lives and this is granted; none when it is not.
+    /// Starts listening on `socket` under this lease; the socket stays registered while the result
+    /// is alive. Returns `None` if the lease is not granted or is refusing connections.
     ///
     /// # Errors
-    /// The system's: another listens on the address, or there are too many descriptors.
+    /// Fails if the address is in use or the descriptor cannot be duplicated.
     pub fn listen(&self, socket: &Socket, backlog: i32) -> io::Result<Option<Arc<Socket>>> {
         let mut sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         if !self.takes_more() {
             return Ok(None);
         }
-        // One that an earlier end has left; without one that is an error.
+        // Remove any filter left by an earlier drain. The call fails harmlessly if there is none.
         let _ = socket.detach_filter();
         let kept = Arc::new(socket.try_clone()?);
         socket.listen(backlog)?;
@@ -149,12 +157,14 @@ impl Permit {
         Ok(Some(kept))
     }
 
-    /// From here on what begins is told from what runs already: this is to end, and what runs may end before.
+    /// Starts draining: active work should finish early, and work that starts later is counted
+    /// separately.
     pub fn part(&self) {
         self.0.parts.store(true, Ordering::Release);
     }
 
-    /// Requests for new connections are passed over from now on; what was let in goes on, and is served.
+    /// Silently drops new connection requests. Connections that were already established are still
+    /// served.
     pub fn refuse(&self) {
         let sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.refuses.store(true, Ordering::Release);
@@ -169,14 +179,14 @@ impl Permit {
         }
     }
 
-    /// The tenure goes on after all: connections are let in again, and stay.
+    /// Cancels a drain, so that new connections are accepted and kept open again.
     pub fn admit(&self) {
         let sockets = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         self.0.parts.store(false, Ordering::Release);
         if !self.0.refuses.swap(false, Ordering::AcqRel) {
             return;
         }
-        // A socket without a filter says so.
+        // Detaching fails harmlessly if the socket has no filter.
         for socket in sockets.iter().filter_map(Weak::upgrade) {
             let _ = socket.detach_filter();
         }
@@ -186,37 +196,40 @@ impl Permit {
         }
     }
 
-    /// Knows a socket that listens at these addresses of the permit's and at others, for as long as the socket lives.
+    /// Registers a wildcard socket that covers the VIPs `ips` of this lease, for the socket's
+    /// lifetime.
     fn share(&self, socket: &Arc<SharedSocket>, ips: Vec<IpAddr>) {
         let mut shared = self.0.shared.lock().unwrap_or_else(PoisonError::into_inner);
         shared.retain(|(socket, _)| socket.strong_count() > 0);
         shared.push((Arc::downgrade(socket), ips));
     }
 
-    /// This permit is that one, not only equal to it.
+    /// Returns true if both handles refer to the same lease.
     pub(crate) fn is(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.0, &other.0)
     }
 
-    /// The permit is granted, and lets connections in.
+    /// Returns true if the lease is granted and is not refusing new connections.
     #[inline]
     pub fn takes_more(&self) -> bool {
         self.is_granted() && !self.0.refuses.load(Ordering::Acquire)
     }
 
-    /// The tenure is to end: what runs should come to its end.
+    /// Returns true if the lease term is draining, so that active work should finish early.
     #[inline]
     pub fn parts(&self) -> bool {
         self.0.parts.load(Ordering::Acquire)
     }
 
-    /// How much runs by it: what began before [`Self::part`], and all.
+    /// Returns the amount of active work under this lease: the part started before [`Self::part`],
+    /// and the total.
     pub fn running(&self) -> (usize, usize) {
         let [before, since] = [0, 1].map(|age| self.count(age).load(Ordering::Acquire));
         (before, before + since)
     }
 
-    /// What begins now is counted there.
+    /// Returns the index of the counter for work that starts at this point: 1 while draining,
+    /// otherwise 0.
     fn age(&self) -> usize {
         usize::from(self.0.parts.load(Ordering::Acquire))
     }
@@ -226,17 +239,18 @@ impl Permit {
         if age == 0 { before } else { since }
     }
 
-    /// Clients that come by it are served, as far as is known.
+    /// Returns true if no listener self-test is currently failing for this lease.
     pub fn is_served(&self) -> bool {
         self.0.complaints.load(Ordering::Relaxed) == 0
     }
 
-    /// Has it looked now whether clients would be served: while nobody is to listen by it, that is seldom looked at.
+    /// Requests an immediate listener self-test, which otherwise runs rarely while the lease is not
+    /// granted.
     pub fn ask(&self) {
         self.0.asked.notify_waiters();
     }
 
-    /// Waits until it is to be looked at whether clients would be served: somebody asks, or this is granted.
+    /// Waits until a listener self-test is requested or the lease is granted.
     pub(crate) async fn is_wanted(&self) {
         tokio::select! {
             () = self.0.asked.notified() => {}
@@ -244,37 +258,38 @@ impl Permit {
         }
     }
 
-    /// Clients are not served at some place, for as long as the result lives.
+    /// Records a failing listener self-test until the returned guard is dropped.
     pub(crate) fn complain(&self) -> Complaint {
         self.0.complaints.fetch_add(1, Ordering::Relaxed);
         Complaint(self.clone())
     }
 
-    /// Has a socket listen no more.
+    /// Stops listening on `socket`, synchronised with grants and revocations.
     pub fn rest(&self, socket: &Socket) {
         let _in_turn = self.0.sockets.lock().unwrap_or_else(PoisonError::into_inner);
         quieten(socket);
     }
 
-    /// The permit is granted, and has not ended.
+    /// Returns true if the lease is granted and has not expired.
     #[inline]
     pub fn is_granted(&self) -> bool {
         self.left().is_some()
     }
 
-    /// The number of the tenure that goes on now.
+    /// Returns the number of the current lease term, or `None` if the lease is not granted.
     pub fn tenure(&self) -> Option<u64> {
-        // In this order: a number that is read too late belongs to a tenure that has begun since, which goes on.
+        // Check the expiry first: a number read afterwards can only belong to this term or a newer
+        // one.
         self.left().map(|_| self.0.number.load(Ordering::Acquire))
     }
 
-    /// True when the tenure of that number is over.
+    /// Returns true if the lease term with the given number has ended.
     #[inline]
     pub fn is_over(&self, tenure: u64) -> bool {
         self.tenure() != Some(tenure)
     }
 
-    /// Waits until the tenure is another than the one last seen, or there is none; then says which.
+    /// Waits until the current lease term differs from `seen`, and returns it.
     pub async fn turned(&self, seen: Option<u64>) -> Option<u64> {
         let mut turns = self.0.turns.subscribe();
         loop {
@@ -296,7 +311,7 @@ impl Permit {
     }
 }
 
-/// Somewhere clients are not served.
+/// Guard that marks a lease's listener self-test as failing until it is dropped.
 #[derive(Debug)]
 pub(crate) struct Complaint(Permit);
 
@@ -306,11 +321,12 @@ impl Drop for Complaint {
     }
 }
 
-/// Has a socket listen no more; connections that were not accepted yet are reset.
+/// Stops listening on a socket, resetting connections that have not been accepted yet.
 pub(crate) fn quieten(socket: &Socket) {
-    // One that does not listen would be marked as shut for reading, and so would all connections that it accepts later.
+    // Shutting down a non-listening socket would mark it as closed for reading, which later
+    // accepted connections would inherit.
     if socket.is_listener().unwrap_or(false) {
-        // The call fails where another descriptor's owner was faster.
+        // This fails harmlessly if the socket was already shut down through a duplicate descriptor.
         let _ = socket.shutdown(Shutdown::Read);
     }
 }
@@ -362,7 +378,7 @@ mod tests {
         assert!(connects());
         permit.withdraw();
         assert!(!connects());
-        // Nobody waits any more.
+        // Cancel the registration, so that the next grant does not start listening.
         drop(waiting);
         permit.grant(Instant::now() + LONG);
         assert!(!connects());
@@ -372,7 +388,8 @@ mod tests {
     fn nobody_listens_when_it_was_withdrawn() {
         let permit = Permit::default();
         let socket = Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
-        // One that the kernel chose would be lost with the first rest.
+        // Use a fixed port: an ephemeral one would be released when the socket first stops
+        // listening.
         let address = lb_harness::loopback::free_port().unwrap();
         socket.bind(&address.into()).unwrap();
         let connects = || std::net::TcpStream::connect(address).is_ok();
@@ -382,7 +399,7 @@ mod tests {
         assert!(listening.is_some() && connects());
         permit.withdraw();
         assert!(!connects());
-        // Resting twice harms no later connection.
+        // Stopping a socket twice must not break later connections.
         permit.rest(&socket);
         permit.grant(Instant::now() + LONG);
         assert!(permit.listen(&socket, 8).unwrap().is_some());

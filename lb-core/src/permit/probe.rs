@@ -1,4 +1,4 @@
-//! Connections that tell whether clients are served at a place.
+//! Local connections that test whether a listener is serving clients.
 
 use std::io;
 use std::net::SocketAddr;
@@ -7,29 +7,31 @@ use std::time::Duration;
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::time::timeout;
 
-/// A listener that has not accepted for so long is asked whether its threads are there at all.
+/// Time allowed for a probe to be accepted before checking whether the traffic threads still
+/// respond.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(1);
 
-/// What one listener is connected to by.
+/// Opens self-test connections to one listener and recognises them when they are accepted.
 #[derive(Debug)]
 pub struct Probe {
     at: SocketAddr,
-    /// The source of what is on its way.
+    /// Source port of the probe in flight, or 0 if there is none.
     port: AtomicU16,
 }
 
 impl Probe {
-    /// Connects to this address.
+    /// Creates a probe for the listener at `at`.
     pub fn new(at: SocketAddr) -> Self {
         Self { at, port: AtomicU16::new(0) }
     }
 
-    /// Where it connects to.
+    /// Returns the address that the probe connects to.
     pub fn at(&self) -> SocketAddr {
         self.at
     }
 
-    /// A connection is this one's: nobody else's comes from that port of the address that it reached.
+    /// Returns true if an accepted connection is this probe. No other connection can come from the
+    /// probe's port on the destination IP.
     #[inline]
     pub fn is_from(&self, source: SocketAddr, reached: Option<SocketAddr>) -> bool {
         source.port() == self.port.load(Ordering::Acquire)
@@ -40,7 +42,7 @@ impl Probe {
         let socket = if self.at.is_ipv4() { TcpSocket::new_v4()? } else { TcpSocket::new_v6()? };
         socket.bind((self.at.ip(), 0).into())?;
         let port = socket.local_addr()?.port();
-        // Before the other side can see it.
+        // Publish the port before the accept loop can see the connection.
         self.port.store(port, Ordering::Release);
         let connected = timeout(PATIENCE, socket.connect(self.at)).await;
         let connected = connected.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));
@@ -50,7 +52,7 @@ impl Probe {
         connected
     }
 
-    /// Somebody else's connection may come from that port from now on.
+    /// Stops treating `port` as the probe's, since another connection may reuse it.
     pub(crate) fn forget(&self, port: u16) {
         let _ = self.port.compare_exchange(port, 0, Ordering::AcqRel, Ordering::Relaxed);
     }

@@ -1,4 +1,4 @@
-//! Permits of a process that may hold some addresses without the others.
+//! The listen leases of a process whose VIP groups can move independently.
 
 use super::Permit;
 use std::future::poll_fn;
@@ -7,19 +7,19 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;
 
-/// Leave to listen, for each group of addresses that a node takes and lets go of together; clones are the same.
+/// One listen lease per group of VIPs that move together. Clones share the same state.
 #[derive(Clone, Debug)]
 pub struct Permits(Arc<[(Vec<IpAddr>, Permit)]>);
 
 impl Default for Permits {
-    /// One permit, for whatever address.
+    /// Creates a single lease that applies to every address.
     fn default() -> Self {
         Self::new([Vec::new()])
     }
 }
 
 impl Permits {
-    /// A permit for each group of addresses, or one where there is no group.
+    /// Creates one lease per VIP group, or a single lease if there are no groups.
     pub fn new(groups: impl IntoIterator<Item = Vec<IpAddr>>) -> Self {
         let mut permits: Vec<_> = groups.into_iter().map(|ips| (ips, Permit::default())).collect();
         if permits.is_empty() {
@@ -28,23 +28,23 @@ impl Permits {
         Self(permits.into())
     }
 
-    /// The permit for an address. Addresses of no group go with the first one.
+    /// Returns the lease for `ip`. Addresses outside any group use the first lease.
     pub fn of(&self, ip: IpAddr) -> Permit {
         let of = self.0.iter().find(|(ips, _)| ips.contains(&ip)).or(self.0.first());
         of.map(|(_, permit)| permit.clone()).unwrap_or_default()
     }
 
-    /// All permits, in the order of their groups.
+    /// Returns all leases in group order.
     pub fn all(&self) -> impl Iterator<Item = &Permit> {
         self.0.iter().map(|(_, permit)| permit)
     }
 
-    /// How much runs by all of them.
+    /// Returns the total amount of active work under all leases.
     pub fn running(&self) -> usize {
         self.all().map(|permit| permit.running().1).sum()
     }
 
-    /// Waits until a tenure is another than the one last seen, or has ended; then says what all are.
+    /// Waits until any lease's term differs from `seen`, then returns the current term of each.
     pub(crate) async fn turned(&self, seen: &[Option<u64>]) -> Vec<Option<u64>> {
         let seen = seen.iter().copied().chain(std::iter::repeat(None));
         first(self.all().zip(seen).map(|(one, seen)| one.turned(seen))).await;
@@ -52,7 +52,7 @@ impl Permits {
     }
 }
 
-/// Waits for the first of these to end.
+/// Waits until any of the futures completes.
 pub(crate) async fn first(waits: impl Iterator<Item = impl Future>) {
     let mut waits: Vec<_> = waits.map(Box::pin).collect();
     poll_fn(|cx| {

@@ -1,15 +1,15 @@
-//! Listening sockets of all addresses, some of which may be no longer this node's, or soon be so.
+//! Wildcard listening sockets, on which individual VIPs can be blocked during a handover.
 
 use super::filter;
 use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::sync::{Mutex, PoisonError};
 
-/// A socket that listens at addresses of several permits, or of none.
+/// A wildcard listening socket, which may cover the VIPs of several leases.
 #[derive(Debug)]
 pub(crate) struct Socket {
     socket: socket2::Socket,
-    /// Addresses at which nobody new is let in.
+    /// The VIPs on which new connections are currently blocked.
     ignored: Mutex<Vec<IpAddr>>,
 }
 
@@ -18,12 +18,12 @@ impl Socket {
         Self { socket: socket.into(), ignored: Mutex::default() }
     }
 
-    /// Passes over requests for connections to these addresses.
+    /// Silently drops connection requests addressed to `ips`.
     pub(super) fn ignore(&self, ips: &[IpAddr]) {
         self.change(|ignored| ignored.extend(ips));
     }
 
-    /// Lets clients of these addresses in again.
+    /// Accepts connections addressed to `ips` again.
     pub(super) fn heed(&self, ips: &[IpAddr]) {
         self.change(|ignored| ignored.retain(|ip| !ips.contains(ip)));
     }
@@ -31,7 +31,8 @@ impl Socket {
     fn change(&self, change: impl FnOnce(&mut Vec<IpAddr>)) {
         let mut ignored = self.ignored.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut ignored);
-        // A socket without a filter says so; and one that takes none lets clients in until the address goes.
+        // Detaching fails harmlessly if there is no filter. If attaching fails, clients are
+        // admitted until the VIP is removed.
         let _ = match &ignored[..] {
             [] => self.socket.detach_filter(),
             ips => filter::ignore(&self.socket, ips),

@@ -1,4 +1,4 @@
-//! The time within which an address is this node's, as what began in it remembers it.
+//! Lease terms, which tie connections to the period in which this node holds a VIP.
 
 use super::{Permit, Permits, SharedSocket};
 use std::io;
@@ -7,17 +7,17 @@ use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// A tenure. While it lives, something runs by the permit.
+/// A reference to one lease term. While alive, it counts as active work under the lease.
 #[derive(Debug)]
 pub struct Tenure {
     permit: Permit,
     number: u64,
-    /// Where it is counted.
+    /// Index of the lease's work counter that this reference incremented.
     age: usize,
 }
 
 impl Tenure {
-    /// The one that goes on now.
+    /// Returns a reference to the current lease term, or `None` if the lease is not granted.
     pub fn of(permit: &Permit) -> Option<Self> {
         let number = permit.tenure()?;
         let age = permit.age();
@@ -25,13 +25,13 @@ impl Tenure {
         Some(Self { permit: permit.clone(), number, age })
     }
 
-    /// The tenure has ended: whatever began in it must not go on.
+    /// Returns true if the lease term has ended, in which case all work started in it must stop.
     #[inline]
     pub fn is_over(&self) -> bool {
         self.permit.is_over(self.number)
     }
 
-    /// The tenure is to end: what began in it should come to its end.
+    /// Returns true if the lease term is draining, so that work started in it should finish early.
     #[inline]
     pub fn parts(&self) -> bool {
         self.permit.parts()
@@ -44,39 +44,39 @@ impl Drop for Tenure {
     }
 }
 
-/// Of the addresses that a listener takes connections to, those that are not always this node's.
+/// The VIPs that a wildcard listener covers.
 #[derive(Clone, Debug)]
 pub struct Covered {
-    /// The addresses, and leave to answer at each.
+    /// Each VIP with its listen lease.
     ips: Arc<[(IpAddr, Permit)]>,
-    /// Leave for the first address.
+    /// The listen lease of the first VIP.
     permit: Permit,
 }
 
 impl Covered {
-    /// Covers these addresses.
+    /// Creates a set of VIPs that all use the same lease.
     pub fn new(ips: impl IntoIterator<Item = IpAddr>, permit: &Permit) -> Self {
         Self { ips: ips.into_iter().map(|ip| (ip, permit.clone())).collect(), permit: permit.clone() }
     }
 
-    /// Covers these addresses, each by its own permit.
+    /// Creates a set of VIPs that each use their own group's lease.
     pub(crate) fn each(ips: impl IntoIterator<Item = IpAddr>, permits: &Permits) -> Self {
         let ips: Arc<[_]> = ips.into_iter().map(|ip| (ip, permits.of(ip))).collect();
         let permit = ips.first().map(|(_, permit)| permit.clone()).unwrap_or_default();
         Self { ips, permit }
     }
 
-    /// Leave to answer at the first of them.
+    /// Returns the listen lease of the first VIP.
     pub fn permit(&self) -> &Permit {
         &self.permit
     }
 
-    /// Some of them are this node's now.
+    /// Returns true if this node holds the lease for any of the VIPs.
     pub(crate) fn is_granted(&self) -> bool {
         self.ips.iter().any(|(_, permit)| permit.is_granted())
     }
 
-    /// Permits for all of them, each once.
+    /// Returns the distinct leases of the VIPs.
     pub(crate) fn permits(&self) -> Vec<Permit> {
         let mut permits: Vec<Permit> = Vec::new();
         for (_, permit) in &*self.ips {
@@ -87,10 +87,10 @@ impl Covered {
         permits
     }
 
-    /// Lets the permits know a socket that listens at the addresses, for as long as the result lives.
+    /// Registers a wildcard socket with each VIP's lease for as long as the result is alive.
     ///
     /// # Errors
-    /// There are no more descriptors.
+    /// Fails if the descriptor cannot be duplicated.
     pub(crate) fn share(&self, socket: BorrowedFd<'_>) -> io::Result<Arc<SharedSocket>> {
         let socket = Arc::new(SharedSocket::new(socket.try_clone_to_owned()?));
         for permit in self.permits() {
@@ -100,9 +100,10 @@ impl Covered {
         Ok(socket)
     }
 
-    /// Leave that a connection needs which reached this address; none: the address is always this node's.
+    /// Returns the lease required for a connection to `reached`, or `None` if that address is not a
+    /// VIP.
     pub fn at(&self, reached: SocketAddr) -> Option<&Permit> {
-        // A socket for both families knows IPv4 in IPv6's clothes.
+        // A dual-stack socket reports IPv4 addresses as IPv4-mapped IPv6.
         let reached = reached.ip().to_canonical();
         self.ips.iter().find(|(ip, _)| *ip == reached).map(|(_, permit)| permit)
     }
@@ -125,7 +126,7 @@ mod tests {
         permit.grant(Instant::now() + 2 * LONG);
         assert!(!tenure.is_over());
         permit.withdraw();
-        // Also when nobody looked in between.
+        // The term has ended even though the gap before the next grant was never observed.
         permit.grant(Instant::now() + LONG);
         assert!(tenure.is_over() && !Tenure::of(&permit).unwrap().is_over());
     }

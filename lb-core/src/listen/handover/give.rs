@@ -1,4 +1,4 @@
-//! Giving a process what it asks for.
+//! The sending side of the socket transfer.
 
 use super::wire::Label;
 use super::{ACKNOWLEDGED, BATCH};
@@ -10,13 +10,13 @@ use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, Interest};
 use tokio::net::UnixStream;
 
-/// A process that does not acknowledge a batch within this time is gone.
+/// Time allowed for the receiving process to accept or acknowledge a batch.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Gives sockets to the process at the other end.
+/// Sends `sockets` to the process at the other end of `stream`.
 ///
 /// # Errors
-/// The other process is gone, or takes too long.
+/// Fails if the receiver disconnects or times out.
 pub(in super::super) async fn give(stream: &mut UnixStream, sockets: &[Socket]) -> io::Result<()> {
     let count = i32::try_from(sockets.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
     stream.write_all(&count.to_ne_bytes()).await?;
@@ -44,6 +44,6 @@ async fn send(stream: &mut UnixStream, batch: &[Socket]) -> io::Result<()> {
         Ok(sendmsg::<()>(stream.as_raw_fd(), &bytes, &control, MsgFlags::MSG_NOSIGNAL, None)?)
     };
     let sent = tokio::time::timeout(PATIENCE, stream.async_io(Interest::WRITABLE, send)).await??;
-    // Descriptors go with the first byte.
+    // The descriptors travel with the first byte, so the rest is a plain write.
     stream.write_all(labels.get(sent..).unwrap_or_default()).await
 }

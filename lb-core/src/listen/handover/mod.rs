@@ -1,6 +1,8 @@
-//! Listening sockets from process to process, by the protocol that HAProxy has for it (`-x`, `expose-fd listeners`,
-//! the command `_getsocks`): how many there are, then descriptors in batches, each with what the system does not tell
-//! of it. Every batch but the last is acknowledged.
+//! Transfers listening sockets between processes using HAProxy's protocol (`-x`,
+//! `expose-fd listeners`, the `_getsocks` command).
+//!
+//! The sender writes the socket count, then the descriptors in batches, each with the metadata that
+//! the kernel does not expose. Every batch except the last is acknowledged.
 
 mod give;
 mod offered;
@@ -11,11 +13,11 @@ pub(super) use give::give;
 pub use offered::Offered;
 pub use take::take;
 
-/// Descriptors in one batch.
+/// Maximum number of file descriptors per batch.
 const BATCH: usize = 252;
 
-/// More sockets than anybody has addresses for.
+/// Sanity limit on the announced number of sockets.
 const MOST: usize = 1 << 16;
 
-/// An acknowledgement: its bytes mean nothing.
+/// The acknowledgement of a batch. Its contents are ignored.
 const ACKNOWLEDGED: [u8; 4] = [0; 4];

@@ -1,4 +1,4 @@
-//! Sockets that another process gave, until the addresses that they are for are bound.
+//! Holds the sockets received from another process until they are matched to `bind` lines.
 
 use super::wire::Label;
 use crate::compile::BindSpec;
@@ -7,7 +7,7 @@ use socket2::{SockAddr, Socket, Type};
 use std::io;
 use std::net::SocketAddr;
 
-/// Sockets that another process gave.
+/// Listening sockets received from another process.
 #[derive(Debug, Default)]
 pub struct Offered(Vec<One>);
 
@@ -28,22 +28,22 @@ impl Offered {
         Self(sockets.filter_map(known).collect())
     }
 
-    /// How many there are.
+    /// Returns the number of sockets.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// True for none.
+    /// Returns true if no sockets were received.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// All that are bound as a `bind` line with a TCP address wants it.
+    /// Returns the sockets that match a TCP `bind` line's address and options.
     pub(in super::super) fn inet(&self, spec: &BindSpec, address: SocketAddr) -> io::Result<Vec<Socket>> {
         self.matching(|one| one.address.as_socket() == Some(address) && one.suits(&spec.options, address))
     }
 
-    /// All that are bound to a path, or to the temporary one beside it that was renamed.
+    /// Returns the sockets bound to `path`, or to the temporary path that was renamed to it.
     pub(in super::super) fn unix(&self, path: &str) -> io::Result<Vec<Socket>> {
         self.matching(|one| {
             let bound = one.address.as_pathname().and_then(|bound| bound.to_str());
@@ -51,19 +51,20 @@ impl Offered {
         })
     }
 
-    /// All that are bound to an abstract name.
+    /// Returns the sockets bound to the abstract address `name`.
     pub(in super::super) fn named(&self, name: &[u8]) -> io::Result<Vec<Socket>> {
         self.matching(|one| one.address.as_abstract_namespace() == Some(name))
     }
 
-    /// Duplicates: binding may fail elsewhere, and be tried again.
+    /// Returns duplicates of the matching sockets. The originals are kept because binding may fail
+    /// elsewhere and be retried.
     fn matching(&self, suits: impl Fn(&One) -> bool) -> io::Result<Vec<Socket>> {
         self.0.iter().filter(|one| suits(one)).map(|one| one.socket.try_clone()).collect()
     }
 }
 
 impl One {
-    /// The socket has what was to be said before it was bound.
+    /// Returns true if the options that cannot change after binding match the `bind` line.
     fn suits(&self, options: &BindOptions, address: SocketAddr) -> bool {
         let interface = options.interface.as_deref().unwrap_or_default().as_bytes();
         let transparent =
@@ -74,7 +75,7 @@ impl One {
     }
 }
 
-/// `bound` is `path.PID.tmp`.
+/// Returns true if `bound` has the form `<path>.<pid>.tmp`.
 fn is_beside(bound: &str, path: &str) -> bool {
     let middle = bound.strip_prefix(path).and_then(|rest| rest.strip_prefix('.')?.strip_suffix(".tmp"));
     middle.is_some_and(|pid| !pid.is_empty() && pid.bytes().all(|byte| byte.is_ascii_digit()))

@@ -1,4 +1,4 @@
-//! Asking a running process for its sockets.
+//! The receiving side of the socket transfer.
 
 use super::offered::Offered;
 use super::wire::Label;
@@ -12,13 +12,14 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// A process that says nothing for so long has nothing to give.
+/// Read and write timeout on the connection to the old process.
 const PATIENCE: Duration = Duration::from_secs(1);
 
-/// Takes the listening sockets of the process behind a stats socket with `expose-fd listeners`.
+/// Fetches the listening sockets of a running process through a stats socket with
+/// `expose-fd listeners`.
 ///
 /// # Errors
-/// Nobody is there, it gives none, or what it says is no answer.
+/// Fails if the connection fails, the process refuses the request or its response is invalid.
 pub fn take(path: &Path) -> io::Result<Offered> {
     let mut stream = UnixStream::connect(path)?;
     stream.set_read_timeout(Some(PATIENCE))?;
@@ -37,14 +38,14 @@ pub fn take(path: &Path) -> io::Result<Offered> {
         let read = said.len() - left.len();
         said.drain(..read);
         if sockets.len() > before {
-            // After the last batch nobody may listen any more.
+            // Ignore errors: the sender may close the connection after the last batch.
             let _ = stream.write_all(&ACKNOWLEDGED);
         }
     }
     Ok(Offered::new(sockets.into_iter().zip(labels)))
 }
 
-/// A message: bytes and descriptors are appended.
+/// Receives one message, appending its bytes to the buffer and its descriptors to `sockets`.
 fn receive(stream: &UnixStream, said: &mut Vec<u8>, sockets: &mut Vec<Socket>) -> io::Result<()> {
     let mut bytes = [0; 16 * 1024];
     let mut parts = [IoSliceMut::new(&mut bytes)];

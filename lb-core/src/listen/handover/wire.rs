@@ -1,19 +1,19 @@
-//! What is said of each socket, as bytes.
+//! Wire format of the metadata sent with each socket.
 
-/// What the system does not tell of a socket that another process has bound.
+/// Metadata of a transferred socket that the receiver cannot obtain from the kernel.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Label {
-    /// The network name space; empty: the process's own.
+    /// The network namespace, or empty for the process's own.
     pub(super) namespace: Vec<u8>,
-    /// The interface that it is bound to; empty: all.
+    /// The interface to which the socket is bound, or empty for all interfaces.
     pub(super) interface: Vec<u8>,
 }
 
-/// Options of a socket, which no version sets.
+/// The socket options field, which every version leaves as zero.
 const OPTIONS: [u8; 4] = [0; 4];
 
 impl Label {
-    /// Appends it: both names with their lengths, then options.
+    /// Appends the encoded metadata to `out`: two length-prefixed names, then the options field.
     pub(super) fn write(&self, out: &mut Vec<u8>) {
         for name in [&self.namespace, &self.interface] {
             let length = u8::try_from(name.len()).unwrap_or(0);
@@ -23,7 +23,8 @@ impl Label {
         out.extend_from_slice(&OPTIONS);
     }
 
-    /// Takes one from the front; none: it is not all there.
+    /// Decodes one record from the front of `bytes`. Returns `None` without consuming anything if
+    /// it is incomplete.
     pub(super) fn read(bytes: &mut &[u8]) -> Option<Self> {
         let mut rest = *bytes;
         let mut name = || {
@@ -44,7 +45,7 @@ mod tests {
     #![allow(clippy::unwrap_used)]
     use super::*;
 
-    /// As haproxy 2.6.12 sends two sockets, the second of them with `interface lo`.
+    /// The bytes were recorded from HAProxy 2.6.12 for two sockets, the second with `interface lo`.
     #[test]
     fn labels_are_haproxys() {
         let bytes = b"\0\0\0\0\0\0\0\x02lo\0\0\0\0";
