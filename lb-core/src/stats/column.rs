@@ -12,16 +12,16 @@ use crate::thread::PerThread;
 use haproxy_cfg_parser::model::Mode;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// A column: its name, kind, what it means, and how it is read from each kind of row; none: it does not apply.
+/// A column of `show stat`, with one reader for each row type to which it applies.
 #[derive(Clone, Copy)]
 pub struct Column {
-    /// The name.
+    /// The column name in the CSV header.
     pub name: &'static str,
-    /// The kind.
+    /// The origin, nature and scope for typed output.
     pub tags: Tags,
-    /// What it means.
+    /// The description printed with `desc`.
     pub doc: &'static str,
-    /// Shown to operators and administrators only.
+    /// Whether the column requires level `operator` or higher.
     pub private: bool,
     frontend: Option<fn(&Frontend) -> Value>,
     backend: Option<fn(&Backend) -> Value>,
@@ -30,7 +30,7 @@ pub struct Column {
 }
 
 impl Column {
-    /// The value for a row.
+    /// Returns the column's value for `row`, or `Value::None` if the column does not apply.
     pub fn read(&self, row: &Row<'_>) -> Value {
         let value = match row {
             Row::Frontend(frontend) => self.frontend.map(|read| read(frontend)),
@@ -67,7 +67,7 @@ impl Column {
     }
 }
 
-/// The column of that name.
+/// Finds a column by name.
 pub fn named(name: &str) -> Option<&'static Column> {
     COLUMNS.iter().find(|column| column.name == name)
 }
@@ -85,7 +85,8 @@ const fn column(name: &'static str, tags: &[u8; 3], doc: &'static str) -> Column
     }
 }
 
-/// A counter that all kinds of rows named have, as a 64-bit number.
+/// Defines a 64-bit counter column for the listed row types: `f`rontend, `b`ackend, `s`erver or
+/// `l`istener.
 macro_rules! counter {
     ($name:literal, $doc:literal, $counters:ident => $read:expr, $($kind:ident)+) => {{
         let column = column($name, b"MCP", $doc);
@@ -106,7 +107,7 @@ macro_rules! counter {
     (@ s $column:ident, $c:ident => $read:expr) => {
         $column.s(|_, server| Value::U64(server.counters.sum(|$c| $read)))
     };
-    // Only where the proxy speaks HTTP.
+    // The `h` variants only have a value for proxies in HTTP mode.
     (@ hf $column:ident, $c:ident => $read:expr) => {
         $column.f(|frontend| http(frontend.mode, frontend.stats.counters.sum(|$c| $read)))
     };
@@ -118,7 +119,7 @@ macro_rules! counter {
     };
 }
 
-/// An average time and its maximum, by its index.
+/// Defines a column for the average, or the maximum, of the timer at the given index.
 macro_rules! time {
     ($name:literal, $doc:literal, $index:literal) => {
         column($name, b"MaP", $doc)
@@ -140,29 +141,29 @@ fn text(text: &str) -> Value {
     Value::Str(text.to_owned().into())
 }
 
-/// Requests that the sliding sums of times remember: HAProxy's `TIME_STATS_SAMPLES`.
+/// Window size of the sliding time averages, in requests (HAProxy's `TIME_STATS_SAMPLES`).
 const TIME_SAMPLES: u64 = 512;
 
-/// The mean over threads of their sliding averages; those that have seen nothing do not count.
+/// Returns the mean of the per-thread sliding averages, ignoring threads without samples.
 fn average(counters: &PerThread<ProxyCounters>, index: usize) -> Value {
     let time = |counters: &ProxyCounters| counters.times.get(index).map_or(0, |sum| sum.get());
     let busy = counters.iter().filter(|counters| time(counters) > 0).count() as u64;
     Value::u32(counters.sum(|counters| time(counters).div_ceil(TIME_SAMPLES)) / busy.max(1))
 }
 
-/// A rate over the last second.
+/// Reads a per-second rate, or its maximum, summed over all threads.
 macro_rules! rate {
     ($counters:expr, $field:ident) => {{
         let now = clock::millis();
         Value::u32($counters.sum(|c| c.$field.read(now)))
     }};
-    // Each thread knows its own maximum: their sum is what they may have reached together.
+    // Maxima are tracked per thread, so their sum is an upper bound.
     (max $counters:expr, $field:ident) => {
         Value::u32($counters.sum(|c| c.$field.max()))
     };
 }
 
-/// Whole seconds since a moment of [`clock`]; -1 for never.
+/// Returns the whole seconds since a [`clock`] timestamp, or -1 if it was never set.
 fn age(moment: &AtomicU64) -> Value {
     match moment.load(Relaxed) {
         0 => Value::S32(-1),
@@ -170,12 +171,12 @@ fn age(moment: &AtomicU64) -> Value {
     }
 }
 
-/// Whole seconds since a moment of [`clock`].
+/// Returns the whole seconds since a [`clock`] timestamp.
 fn since(moment: &AtomicU64) -> Value {
     Value::u32(clock::since(moment) / 1000)
 }
 
-/// Whole seconds of being down, the present time included.
+/// Returns the total downtime in seconds, including the current outage.
 fn downtime(before: &AtomicU64, changed: &AtomicU64, down: bool) -> Value {
     let now = if down { clock::since(changed) } else { 0 };
     Value::u32((before.load(Relaxed) + now) / 1000)
@@ -185,7 +186,7 @@ fn current(stats: &ProxyStats) -> Value {
     Value::U32(stats.current.load(Relaxed))
 }
 
-/// The status of a server (management guide 9.1 "status").
+/// Returns a server's status string (management guide 9.1 "status").
 pub(super) fn status(server: &Server) -> String {
     let bits = server.admin.load(Relaxed);
     match server.tracked() {
@@ -229,7 +230,7 @@ fn address(server: &Server) -> Value {
     }
 }
 
-/// How HAProxy names the protocol of a listener.
+/// Returns HAProxy's name for a listener's protocol.
 fn protocol(listener: &Listener) -> &'static str {
     match listener.address.as_bytes() {
         [b'/', ..] => "unix_stream",
@@ -240,7 +241,7 @@ fn protocol(listener: &Listener) -> &'static str {
     }
 }
 
-/// A count of a frontend that speaks a protocol, which is 0 for others.
+/// Returns a per-protocol frontend counter, or 0 if the frontend does not use that protocol.
 fn spoken(frontend: &Frontend, speaks: bool, count: fn(&ProxyCounters) -> u64) -> Value {
     Value::U64(if speaks { frontend.stats.counters.sum(count) } else { 0 })
 }
@@ -249,7 +250,7 @@ fn optional(number: Option<u32>) -> Value {
     number.filter(|number| *number > 0).map_or(Value::None, Value::U32)
 }
 
-/// All columns, in HAProxy's order, which only ever grows at its end.
+/// All columns in HAProxy's order. New columns are only ever appended.
 #[rustfmt::skip]
 pub static COLUMNS: &[Column] = &[
     column("pxname", b"KNS", "Name of the proxy")

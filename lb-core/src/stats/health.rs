@@ -1,20 +1,21 @@
-//! Checks and their results, as statistics show them.
+//! Statistics values for health checks and agent checks.
 
 use super::value::Value;
 use crate::check::{Last, Probe};
 use std::sync::atomic::Ordering::Relaxed;
 
-/// A value of checks that are enabled.
+/// Returns `value` of a check if the check is enabled.
 pub(super) fn enabled(probe: Option<&Probe>, value: impl Fn(&Probe) -> Value) -> Value {
     probe.filter(|probe| probe.enabled.load(Relaxed)).map_or(Value::None, value)
 }
 
-/// A value of checks that are enabled and not paused.
+/// Returns `value` of a check if the check is enabled and not paused.
 pub(super) fn active(probe: Option<&Probe>, value: impl Fn(&Probe, &Last) -> Value) -> Value {
     probe.filter(|probe| probe.is_active()).map_or(Value::None, |probe| value(probe, &probe.last()))
 }
 
-/// The short name of the last result, after a star while a check is being made.
+/// Returns the last result's short name, such as `L4OK`, prefixed with `* ` while a check is in
+/// progress.
 pub(super) fn result(probe: Option<&Probe>) -> Value {
     active(probe, |probe, last| {
         let star = if probe.running.load(Relaxed) { "* " } else { "" };
@@ -22,14 +23,15 @@ pub(super) fn result(probe: Option<&Probe>) -> Value {
     })
 }
 
-/// The protocol's code of the last result.
+/// Returns the protocol status code of the last check, if it has one.
 pub(super) fn code(probe: Option<&Probe>) -> Value {
     active(probe, |_, last| {
         if last.report.status.has_code() { Value::U32(last.report.code.cast_unsigned()) } else { Value::None }
     })
 }
 
-/// How long the last check took; what was not measured shows as HAProxy's -1 does.
+/// Returns the duration of the last check. An unmeasured duration prints like HAProxy's -1 cast to
+/// unsigned.
 pub(super) fn duration(last: &Last) -> Value {
     match last.report.duration {
         Some(duration) => Value::U64(duration),
@@ -38,7 +40,7 @@ pub(super) fn duration(last: &Last) -> Value {
     }
 }
 
-/// The text of the last result.
+/// Returns the description of the last check result.
 pub(super) fn info(last: &Last) -> Value {
     Value::Str(String::from_utf8_lossy(&last.report.info).into_owned().into())
 }

@@ -9,33 +9,33 @@ use crate::tcp;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::UNIX_EPOCH;
 
-/// A field: its name, kind, what it means, and how it is read.
+/// A field of `show info`.
 pub struct Field {
-    /// The name.
+    /// The field name as printed.
     pub name: &'static str,
-    /// The kind.
+    /// The origin, nature and scope for typed output.
     pub tags: Tags,
-    /// What it means.
+    /// The description printed with `desc`.
     pub doc: &'static str,
-    /// Reads it.
+    /// Computes the field's current value.
     pub read: fn(&Source<'_>) -> Value,
 }
 
-/// What fields are read from.
+/// The data from which `show info` fields are computed.
 pub struct Source<'a> {
-    /// The plan that runs.
+    /// The active plan.
     pub plan: &'a Plan,
-    /// The process.
+    /// Static information about the process.
     pub process: &'a Process,
 }
 
 impl Source<'_> {
-    /// The sum of a counter over all frontends.
+    /// Sums a counter over all frontends.
     fn sum(&self, read: impl Fn(&ProxyCounters) -> u64) -> u64 {
         self.plan.frontends.iter().map(|frontend| frontend.stats.counters.sum(&read)).sum()
     }
 
-    /// The sum of a rate over all frontends.
+    /// Sums a per-second rate over all frontends.
     fn rate(&self, rate: impl Fn(&ProxyCounters) -> &Rate) -> Value {
         let now = crate::clock::millis();
         Value::u32(self.sum(|counters| rate(counters).read(now)))
@@ -59,17 +59,17 @@ fn text(text: &str) -> Value {
     Value::Str(text.to_owned().into())
 }
 
-/// For what this build does not have.
+/// Reader for fields that lb does not track, which are omitted from the output.
 fn none(_: &Source<'_>) -> Value {
     Value::None
 }
 
-/// For what cannot happen here, such as logs of others to forward.
+/// Reader for fields that are always 0 in lb, such as the number of forwarded logs.
 fn never(_: &Source<'_>) -> Value {
     Value::U32(0)
 }
 
-/// The share of clients' TLS connections within the last second that resumed a session.
+/// Returns the percentage of client TLS connections in the last second that resumed a session.
 fn resumed(source: &Source<'_>) -> Value {
     let rate = source.plan.tls_rate.read();
     let keys = source.plan.tls_keys[0].read().min(rate);
@@ -89,19 +89,21 @@ fn sum(of_threads: &AtomicU64) -> Value {
     Value::u32(of_threads.load(Ordering::Relaxed))
 }
 
-/// The TLS library looks sessions up by itself and does not say how often: without TLS it never does.
+/// Returns 0 if no listener uses TLS. Otherwise there is no value, because the TLS library does not
+/// report its session cache lookups.
 fn looked_up(source: &Source<'_>) -> Value {
     let is_asked = source.plan.binds.iter().any(|spec| spec.listener.tls.is_some());
     if is_asked { Value::None } else { Value::U32(0) }
 }
 
-/// Peers whose connection stands. lb greets one as soon as it is connected.
+/// Counts connected peers. They also count as active, because lb starts the handshake as soon as it
+/// connects.
 fn greeted(source: &Source<'_>) -> Value {
     let peers = source.plan.peers.iter().flat_map(|section| &section.peers);
     Value::u32(peers.filter(|peer| peer.state().open > 0).count() as u64)
 }
 
-/// All fields, in HAProxy's order; those without a value are not printed.
+/// All fields in HAProxy's order. Fields without a value are not printed.
 #[rustfmt::skip]
 pub static FIELDS: &[Field] = &[
     field("Name", b"POS", "Name of the product", |s| text(&s.process.product)),

@@ -1,4 +1,5 @@
-//! Statistics: one table of columns for proxies and servers, one of fields for the process, and their printed forms.
+//! Statistics: the column table for proxies and servers, the field table for the process, and their
+//! output formats.
 
 pub(crate) mod column;
 pub(crate) mod file;

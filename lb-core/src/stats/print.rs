@@ -1,4 +1,4 @@
-//! Printed forms: CSV, typed, JSON, and lines of `show info`.
+//! Output formats of `show stat` and `show info`: CSV, typed, JSON and plain lines.
 
 use super::column::COLUMNS;
 use super::info::{FIELDS, Source};
@@ -10,22 +10,22 @@ use crate::service::{PIECE, Pieces};
 use std::fmt::Write;
 use std::sync::Arc;
 
-/// How to print.
+/// Output options for statistics.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Style {
-    /// `typed`.
+    /// Whether to use the typed output format (`typed`).
     pub typed: bool,
-    /// `json`; beats `typed`.
+    /// Whether to print JSON (`json`). Takes precedence over `typed`.
     pub json: bool,
-    /// `desc`: with descriptions.
+    /// Whether to include field descriptions (`desc`).
     pub desc: bool,
-    /// `float`: seconds with their fraction.
+    /// Whether to print seconds with a fractional part (`float`).
     pub float: bool,
-    /// Columns for operators too.
+    /// Whether to include the columns that require level `operator`.
     pub private: bool,
 }
 
-/// `show stat`.
+/// Returns the complete output of `show stat`.
 pub fn print_stat(plan: &Plan, only: Only, style: Style) -> String {
     let mut out = String::new();
     begin_stat(style, &mut out);
@@ -72,7 +72,7 @@ impl<F: Fn(&Row<'_>) -> bool + Send> Pieces for Dump<F> {
     }
 }
 
-/// What stands before the first row.
+/// Writes the CSV header line or the opening bracket of the JSON array.
 pub(super) fn begin_stat(style: Style, out: &mut String) {
     if style.json {
         out.push('[');
@@ -86,7 +86,7 @@ pub(super) fn begin_stat(style: Style, out: &mut String) {
     }
 }
 
-/// A row.
+/// Writes one row in the selected format.
 pub(super) fn stat_row(row: &Row<'_>, first: bool, style: Style, out: &mut String) {
     if style.json {
         if !first {
@@ -104,14 +104,14 @@ pub(super) fn stat_row(row: &Row<'_>, first: bool, style: Style, out: &mut Strin
     }
 }
 
-/// What stands after the last row.
+/// Writes the closing bracket of the JSON array, if needed.
 pub(super) fn end_stat(style: Style, out: &mut String) {
     if style.json {
         out.push_str("]\n");
     }
 }
 
-/// Position, column and value of all columns of a row.
+/// Iterates over the position, definition and value of every column in a row.
 fn values<'a>(
     row: &'a Row<'_>,
     style: Style,
@@ -122,7 +122,7 @@ fn values<'a>(
     })
 }
 
-/// Columns that are printed one by one.
+/// Iterates over the non-empty columns of a row, for typed and JSON output.
 fn filled<'a>(
     row: &'a Row<'_>,
     style: Style,
@@ -165,10 +165,11 @@ fn json_row(row: &Row<'_>, style: Style) -> String {
     format!("[{}]", fields.join(","))
 }
 
-/// The number of the process, which is always the first.
+/// The JSON `processNum` member, which is always 1.
 const NUMBER: &str = "\"processNum\":1,";
 
-/// A field as an object, with what it says before its place and behind it.
+/// Formats one field as a JSON object. `head` and `behind` are extra members placed before and
+/// after `field`.
 pub(super) fn json(
     (head, behind): (&str, &str),
     (at, name): (usize, &str),
@@ -193,7 +194,7 @@ pub(super) fn json(
     )
 }
 
-/// A JSON string (RFC 8259, 7).
+/// Quotes and escapes `text` as a JSON string (RFC 8259, section 7).
 pub fn json_text(text: &str) -> String {
     let mut out = String::from("\"");
     for c in text.chars() {
@@ -212,7 +213,7 @@ pub fn json_text(text: &str) -> String {
     out
 }
 
-/// A CSV field, quoted where it must be (RFC 4180).
+/// Writes a CSV field, quoting it if necessary (RFC 4180).
 pub(super) fn csv(text: &str, out: &mut String) {
     if text.contains([',', '"', '\n', '\r']) {
         out.push('"');
@@ -223,14 +224,14 @@ pub(super) fn csv(text: &str, out: &mut String) {
     }
 }
 
-/// `show info`.
+/// Returns the output of `show info`.
 pub fn print_info(plan: &Plan, process: &Process, style: Style) -> String {
     let source = Source { plan, process };
     let mut out = String::new();
     let fields = || {
         FIELDS.iter().enumerate().map(|(at, field)| (at, field, (field.read)(&source))).filter(
             |(_, field, value)| {
-                // A description is printed even when there is none, in lines only.
+                // The plain format prints `description` even when it is unset.
                 *value != Value::None || (field.name == "description" && !style.json && !style.typed)
             },
         )

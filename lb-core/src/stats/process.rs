@@ -1,35 +1,36 @@
-//! What the process says of itself.
+//! Process information reported in statistics.
 
 use std::sync::atomic::AtomicU32;
 use std::time::SystemTime;
 
-/// Facts about the process that are in no plan. The binary fills it in once and keeps its atomics up to date.
+/// Process information that is independent of the plan. The binary fills it in once and keeps the
+/// atomic fields up to date.
 #[derive(Debug)]
 pub struct Process {
-    /// The product's name; tools expect `HAProxy`.
+    /// The product name. Existing tools expect `HAProxy`.
     pub product: String,
-    /// The version, as `-v` claims it.
+    /// The version, as reported by `-v`.
     pub version: String,
-    /// The date of that version, `YYYY/MM/DD`.
+    /// The release date of the version, as `YYYY/MM/DD`.
     pub release_date: String,
-    /// The process id.
+    /// The process ID.
     pub pid: u32,
-    /// `node`, else the host's name.
+    /// The value of the `node` directive, or else the hostname.
     pub node: String,
-    /// `description`.
+    /// The value of the global `description` directive.
     pub description: Option<String>,
-    /// When it started.
+    /// The time at which the process started.
     pub started: SystemTime,
-    /// Limit of open files.
+    /// The limit on open file descriptors.
     pub files: AtomicU32,
-    /// `maxconn` at start.
+    /// The global `maxconn` at startup.
     pub hard_maxconn: AtomicU32,
-    /// Warnings of the configuration.
+    /// Number of configuration warnings.
     pub warnings: AtomicU32,
-    /// What starting up printed.
+    /// The messages printed during startup, for `show startup-logs`.
     pub startup_logs: String,
-    /// The environment after the configuration's changes to it: names and values.
+    /// The environment variables, after the configuration's changes to them.
     pub environment: Vec<(String, String)>,
-    /// `stats socket` lines: address as written and level.
+    /// The address, as written, and the level of each `stats socket` line.
     pub sockets: Vec<(String, &'static str)>,
 }

@@ -1,4 +1,4 @@
-//! Numbers of name servers: `show stat domain resolvers`, and what the exporter reads.
+//! Nameserver counters for `show stat domain resolvers` and the Prometheus exporter.
 
 use super::print::{Style, json, typed};
 use super::value::{Tags, Value};
@@ -7,14 +7,14 @@ use crate::resolve::{Nameserver, Resolvers};
 use std::fmt::Write;
 use std::sync::atomic::Ordering;
 
-/// A number of a name server.
+/// The definition of one nameserver counter.
 #[derive(Debug)]
 pub(super) struct Number {
-    /// The name.
+    /// The name in `show stat` and Prometheus output.
     pub(super) name: &'static str,
-    /// The meaning.
+    /// The description of the counter.
     pub(super) doc: &'static str,
-    /// The name in `show resolvers`.
+    /// The name in `show resolvers` output.
     counter: &'static str,
 }
 
@@ -22,7 +22,7 @@ const fn number(name: &'static str, doc: &'static str) -> Number {
     Number { name, doc, counter: name }
 }
 
-/// All numbers, in HAProxy's order.
+/// All nameserver counters in HAProxy's order.
 pub(super) static NUMBERS: &[Number] = &[
     number("sent", "Questions sent"),
     Number { name: "send_error", doc: "Questions that could not be sent", counter: "snd_error" },
@@ -42,7 +42,7 @@ pub(super) static NUMBERS: &[Number] = &[
 ];
 
 impl Number {
-    /// Reads it off a name server.
+    /// Returns this counter's value for `server`.
     pub(super) fn read(&self, server: &Nameserver) -> u64 {
         let all = server.counters.all();
         let found = all.iter().find(|(name, _)| *name == self.counter);
@@ -50,12 +50,12 @@ impl Number {
     }
 }
 
-/// All name servers with their sections.
+/// Iterates over all nameservers, each with its `resolvers` section.
 pub(super) fn nameservers(plan: &Plan) -> impl Iterator<Item = (&Resolvers, &Nameserver)> {
     plan.resolvers.iter().flat_map(|section| section.nameservers.iter().map(|server| (&**section, server)))
 }
 
-/// `show stat domain resolvers`.
+/// Returns the output of `show stat domain resolvers`.
 pub fn print_resolvers(plan: &Plan, style: Style) -> String {
     const OWN: Tags = Tags(*b"CGP");
     const COUNTED: Tags = Tags(*b"MGP");
@@ -110,13 +110,13 @@ mod tests {
 
     const TEXT: &str = "resolvers dns\n nameserver d 127.0.0.1:53\n nameserver e 127.0.0.1:54\n";
 
-    /// As haproxy 3.2 prints them.
+    /// The expected output matches HAProxy 3.2.
     #[test]
     fn name_servers_are_printed() {
         let plan = crate::testing::plan(TEXT, None).unwrap();
         plan.resolvers[0].nameservers[1].counters.snd_error.store(7, Ordering::Relaxed);
         let print = |typed, json| print_resolvers(&plan, Style { typed, json, ..Style::default() });
-        // Behind them comes the section that a file without it has.
+        // The implicit `default` section follows these lines.
         let lines = print(false, false);
         let expected = "# id,pid,sent,send_error,valid,update,cname,cname_error,any_err,nx,timeout,refused,other,\
                         invalid,too_big,truncated,outdated,\n\

@@ -1,25 +1,25 @@
-//! The things that have a row in the statistics, and which of them are wanted.
+//! Statistics rows, and how they are filtered and iterated.
 
 use crate::plan::Plan;
 use crate::proxy::{Backend, Frontend, Listener, Roster};
 use crate::server::Server;
 use std::sync::{Arc, Weak};
 
-/// A row.
+/// An object that has a row in `show stat`.
 #[derive(Clone, Debug)]
 pub enum Row<'a> {
-    /// A frontend.
+    /// The `FRONTEND` row of a proxy.
     Frontend(&'a Frontend),
-    /// A listener of a frontend, where it has counters of its own (`option socket-stats`).
+    /// A listener that has its own counters (`option socket-stats`), with its frontend.
     Listener(&'a Frontend, Arc<Listener>),
-    /// A server of a backend.
+    /// A server, with its backend.
     Server(Arc<Backend>, Arc<Server>),
-    /// A backend.
+    /// The `BACKEND` row of a proxy.
     Backend(Arc<Backend>),
 }
 
 impl Row<'_> {
-    /// The proxy's name.
+    /// Returns the name of the row's proxy.
     pub fn proxy(&self) -> &str {
         match self {
             Self::Frontend(frontend) | Self::Listener(frontend, _) => &frontend.name,
@@ -27,7 +27,7 @@ impl Row<'_> {
         }
     }
 
-    /// The proxy's id (`iid`).
+    /// Returns the ID of the row's proxy (`iid`).
     pub fn proxy_id(&self) -> u32 {
         match self {
             Self::Frontend(frontend) | Self::Listener(frontend, _) => frontend.id,
@@ -35,7 +35,7 @@ impl Row<'_> {
         }
     }
 
-    /// The id of a server or listener (`sid`), 0 for proxies.
+    /// Returns the server or listener ID (`sid`), or 0 for a proxy.
     pub fn id(&self) -> u32 {
         match self {
             Self::Server(_, server) => server.id,
@@ -44,7 +44,7 @@ impl Row<'_> {
         }
     }
 
-    /// The number as `show stat` selects and prints it (`type`).
+    /// Returns the numeric row type used by `show stat` (the `type` column).
     pub fn kind(&self) -> u32 {
         match self {
             Self::Frontend(_) => 0,
@@ -54,7 +54,7 @@ impl Row<'_> {
         }
     }
 
-    /// The letter in typed output.
+    /// Returns the letter that identifies the row type in typed output.
     pub fn letter(&self) -> char {
         match self {
             Self::Frontend(_) => 'F',
@@ -64,7 +64,7 @@ impl Row<'_> {
         }
     }
 
-    /// The name in JSON.
+    /// Returns the name of the row type in JSON output.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::Frontend(_) => "Frontend",
@@ -75,18 +75,19 @@ impl Row<'_> {
     }
 }
 
-/// Which rows are wanted: `show stat {PROXY|IID} TYPES SID`, `up`, `no-maint`.
+/// A row filter, from the `show stat` arguments `{<proxy>|<iid>} <type> <sid>`, `up` and
+/// `no-maint`.
 #[derive(Clone, Copy, Debug)]
 pub struct Only {
-    /// The proxy's id, else all.
+    /// The proxy ID to select, or `None` for all proxies.
     pub proxy: Option<u32>,
-    /// A bit for each kind of row.
+    /// Bitmask of the row types to select.
     pub kinds: u32,
-    /// The server's id, else all.
+    /// The server or listener ID to select, or `None` for all.
     pub server: Option<u32>,
-    /// No servers that are down.
+    /// Whether to hide servers that are down.
     pub up: bool,
-    /// No servers in maintenance.
+    /// Whether to hide servers in maintenance.
     pub no_maint: bool,
 }
 
@@ -97,7 +98,7 @@ impl Default for Only {
 }
 
 impl Only {
-    /// True for a wanted row.
+    /// Returns true if `row` passes the filter.
     pub fn wants(&self, row: &Row<'_>) -> bool {
         if self.kinds & 1 << row.kind() == 0 || self.proxy.is_some_and(|id| id != row.proxy_id()) {
             return false;
@@ -115,20 +116,21 @@ impl Only {
     }
 }
 
-/// A walk over all rows of a plan in the order of its sections: a frontend and its listeners, then servers, then
-/// their backend. It stands
-/// between two rows and borrows nothing of the plan, so that long lists can be printed in pieces.
+/// A cursor over all rows of a plan in section order: a frontend, its listeners, the servers, then
+/// their backend.
+///
+/// The cursor does not borrow the plan, which allows printing long lists in chunks.
 #[derive(Debug)]
 pub struct Walk {
-    /// The backends that there were when it began.
+    /// Snapshot of the backends, taken when the cursor was created.
     backends: Arc<Roster>,
     sides: Vec<Side>,
     at: usize,
-    /// The next server of the backend at hand, or listener of the frontend.
+    /// Index of the next server or listener within the current proxy.
     next: usize,
 }
 
-/// A side of a proxy, by its place among its kind.
+/// The frontend or backend side of a proxy, as an index into the corresponding list.
 #[derive(Clone, Copy, Debug)]
 enum Side {
     Frontend(usize),
@@ -136,7 +138,7 @@ enum Side {
 }
 
 impl Walk {
-    /// Before the first row.
+    /// Creates a cursor positioned before the first row.
     pub fn new(plan: &Plan) -> Self {
         let backends = plan.backends.snapshot();
         let (mut front, mut back) = (0, 0);
@@ -153,20 +155,20 @@ impl Walk {
                 back += 1;
             }
         }
-        // Backends that commands have added.
+        // Append the proxies that are not in the configuration, such as backends added at runtime.
         sides.extend((front..plan.frontends.len()).map(Side::Frontend));
         sides.extend((back..backends.len()).map(Side::Backend));
         Self { sides, backends, at: 0, next: 0 }
     }
 
-    /// The next row of the plan that the walk began in.
+    /// Returns the next row. `plan` must be the plan for which the cursor was created.
     pub fn next<'a>(&mut self, plan: &'a Plan) -> Option<Row<'a>> {
         match *self.sides.get(self.at)? {
             Side::Frontend(index) => {
                 let frontend = plan.frontends.get(index)?;
                 let mut listeners = frontend.listeners.iter().filter_map(Weak::upgrade);
                 let mut counted = listeners.by_ref().filter(|listener| listener.stats.is_some());
-                // The frontend itself comes first.
+                // The frontend's own row precedes its listeners.
                 let row = match self.next.checked_sub(1) {
                     None => Some(Row::Frontend(frontend)),
                     Some(index) => counted.nth(index).map(|listener| Row::Listener(frontend, listener)),
@@ -192,7 +194,7 @@ impl Walk {
     }
 }
 
-/// The wanted rows of a plan, in order.
+/// Returns the rows of `plan` that pass the filter, in order.
 pub fn rows(plan: &Plan, only: Only) -> Vec<Row<'_>> {
     let mut walk = Walk::new(plan);
     std::iter::from_fn(|| walk.next(plan)).filter(|row| only.wants(row)).collect()

@@ -140,7 +140,7 @@ fn line(name: &str, address: &str, edit: impl Fn(&mut model::ServerLine)) -> mod
     line
 }
 
-/// The plan of the configuration that the recordings under `testdata` were made with.
+/// Builds a plan equivalent to the configuration used for the recordings in `testdata`.
 pub(crate) fn plan() -> Arc<Plan> {
     use model::Mode::{Http, Tcp};
     let mut be = backend(
@@ -266,7 +266,7 @@ pub(crate) fn process() -> Arc<Process> {
     })
 }
 
-/// Columns that 2.6 fills and lb leaves empty, since it does not count them yet.
+/// Columns that HAProxy 2.6 fills and lb leaves empty because it does not track them yet.
 const NOT_COUNTED: &[&str] = &[
     "idle_conn_cur",
     "safe_conn_cur",
@@ -277,7 +277,7 @@ const NOT_COUNTED: &[&str] = &[
     "agg_check_status",
 ];
 
-/// Values that the clock decides.
+/// Columns whose values depend on the current time.
 const TIMED: &[&str] = &["lastchg"];
 
 #[test]
@@ -309,7 +309,7 @@ fn values_are_haproxys() {
     assert_eq!(skipped, NOT_COUNTED.iter().map(ToString::to_string).collect());
 }
 
-/// Columns that 3.2 prints of frontends and 2.6 does not.
+/// Frontend columns that HAProxy 3.2 prints and 2.6 does not.
 const NEWER: [&str; 5] = [
     ".sess_other.1:MCP:u64:0",
     ".h1sess.1:MCP:u64:0",
@@ -329,13 +329,14 @@ fn typed_lines_are_haproxys() {
     }
 }
 
-/// A typed line without the column's number, which other modules shift, and the value of those that time decides.
+/// Normalises a typed line by removing the column position, which varies with HAProxy's modules,
+/// and any time-dependent value.
 fn shape(line: &str) -> String {
     let mut parts: Vec<&str> = line.splitn(6, '.').collect();
     parts.remove(3);
     let shape = parts.join(".");
     if TIMED.iter().any(|name| parts[3] == *name) { shape.rsplit_once(':').unwrap().0.into() } else { shape }
-        // Rates of backends are gauges in 2.6's text, by an oversight.
+        // HAProxy 2.6 mistakenly tags backend rates as gauges.
         .replace("rate.1:MGP", "rate.1:MRP")
         .replace("rate_max.1:MGP", "rate_max.1:MMP")
         .replace("act.1:MGP", "act.1:SGP")
@@ -388,7 +389,8 @@ fn json_has_haproxys_shape() {
     assert!(text.contains("{\"field\":{\"pos\":3,\"name\":\"Nbthread\"},\"processNum\":1,\"tags\":{\"origin\":\"Config\",\"nature\":\"Gauge\",\"scope\":\"Service\"},\"value\":{\"type\":\"u32\",\"value\":1}}"));
 }
 
-/// Patterns are not counted yet, and a description is shown though there is none.
+/// Known differences: lb does not count patterns yet, and prints `description` even when it is
+/// unset.
 #[test]
 fn info_has_haproxys_lines_in_its_order() {
     let text = print_info(&plan(), &process(), Style::default());

@@ -1,27 +1,27 @@
-//! Values of statistics and what kind of number they are (management guide 9.2 "Typed output format").
+//! Statistics values and their type tags (management guide 9.2 "Typed output format").
 
 use std::borrow::Cow;
 
-/// A value. `None` prints as nothing: it does not apply.
+/// A statistics value. `None` means not applicable and prints as an empty field.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // each is the type of that name in typed output
+#[allow(missing_docs)] // The variants mirror the types of the typed output format.
 pub enum Value {
     None,
     U32(u32),
     U64(u64),
     S32(i32),
     Str(Cow<'static, str>),
-    /// A number of seconds, printed with its fraction on demand only.
+    /// A number of seconds, whose fractional part is printed only with `float`.
     Seconds(f64),
 }
 
 impl Value {
-    /// The number as 32 bits, at its limit when it is larger.
+    /// Converts a number to a 32-bit value, saturating on overflow.
     pub fn u32(number: u64) -> Self {
         Self::U32(u32::try_from(number).unwrap_or(u32::MAX))
     }
 
-    /// The type's name in typed output.
+    /// Returns the name of the value's type in typed output.
     pub fn type_name(&self) -> &'static str {
         match self {
             Self::None => "",
@@ -32,7 +32,7 @@ impl Value {
         }
     }
 
-    /// As text; with `float`, seconds keep their fraction.
+    /// Formats the value. With `float`, seconds keep their fractional part.
     pub fn text(&self, float: bool) -> Cow<'_, str> {
         match self {
             Self::None => Cow::Borrowed(""),
@@ -46,17 +46,18 @@ impl Value {
     }
 }
 
-/// Origin, nature and scope of a value, as the three letters of typed output: `MGP` is a metric, a gauge, of the process.
+/// The origin, nature and scope of a value, as the three letters of typed output. For example,
+/// `MGP` means metric, gauge, process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Tags(pub [u8; 3]);
 
 impl Tags {
-    /// As three letters.
+    /// Returns the tags as a three-letter string.
     pub fn letters(&self) -> &str {
         std::str::from_utf8(&self.0).unwrap_or_default()
     }
 
-    /// The origin's name in JSON.
+    /// Returns the name of the origin in JSON output.
     pub fn origin(&self) -> &'static str {
         match self.0[0] {
             b'M' => "Metric",
@@ -67,7 +68,7 @@ impl Tags {
         }
     }
 
-    /// The nature's name in JSON.
+    /// Returns the name of the nature in JSON output.
     pub fn nature(&self) -> &'static str {
         match self.0[1] {
             b'A' => "Age",
@@ -85,7 +86,7 @@ impl Tags {
         }
     }
 
-    /// The scope's name in JSON.
+    /// Returns the name of the scope in JSON output.
     pub fn scope(&self) -> &'static str {
         match self.0[2] {
             b'C' => "Cluster",

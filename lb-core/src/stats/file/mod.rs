@@ -1,5 +1,7 @@
-//! Counters in a file, for the next process: `dump stats-file` writes it, `stats-file` reads it (management guide 9.3, since
-//! HAProxy 3.0). Its rows go by `guid`, not by name; what has none has no row.
+//! The stats file, which passes counters to the next process: `dump stats-file` writes it and
+//! `stats-file` loads it (management guide 9.3, since HAProxy 3.0).
+//!
+//! Rows are keyed by `guid` rather than by name, so objects without a GUID are omitted.
 
 mod read;
 #[cfg(test)]
@@ -16,28 +18,29 @@ use std::fmt::Write;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Weak};
 
-/// A column: its name, and where its number is kept for each part of the file.
+/// A stats file column, with the source of its value in the frontend and backend sections.
 struct Column {
     name: &'static str,
     front: Option<Source>,
     back: Option<Source>,
 }
 
-/// Where a number is kept.
+/// The counter or field that stores a column's value.
 #[derive(Clone, Copy)]
 enum Source {
     Counter(fn(&ProxyCounters) -> &Counter),
-    /// HAProxy counts by versions of HTTP what one counter of lb counts: 0, and added to it.
+    /// A per-HTTP-version column that lb folds into one counter: dumped as 0, and added to that
+    /// counter on load.
     Part(fn(&ProxyCounters) -> &Counter),
     Rate(fn(&ProxyCounters) -> &Rate),
     Number(Field),
-    /// Whole seconds since a moment; nothing for never.
+    /// Whole seconds since a timestamp, or empty if it was never set.
     Age(Field),
 }
 
 type Field = for<'a> fn(&Subject<'a>) -> Option<&'a AtomicU64>;
 
-/// What a row is about.
+/// The object whose counters a row holds.
 #[derive(Clone, Copy)]
 enum Subject<'a> {
     Proxy(&'a ProxyStats),
@@ -66,7 +69,7 @@ const fn count(of: fn(&ProxyCounters) -> &Counter) -> Source {
     Source::Counter(of)
 }
 
-/// HAProxy's columns that are preloaded and that lb counts, in HAProxy's order.
+/// The columns that HAProxy preloads and lb tracks, in HAProxy's order.
 static COLUMNS: &[Column] = &[
     both("stot", |c| &c.sess_tot),
     both("bin", |c| &c.bin),
@@ -158,7 +161,8 @@ impl<'a> Subject<'a> {
         })
     }
 
-    /// Only of what carries no traffic yet: it writes to what a thread counts.
+    /// Preloads a value. Only valid before the object carries traffic, because it writes to another
+    /// thread's counters.
     fn write(&self, source: Source, value: u64) {
         let Some(counters) = self.counters().iter().next() else { return };
         match source {
@@ -191,7 +195,7 @@ impl<'a> Subject<'a> {
     }
 }
 
-/// `dump stats-file`: all counters of what has a `guid`.
+/// Returns the output of `dump stats-file`: the counters of every object with a GUID.
 pub(crate) fn dump(plan: &Plan) -> String {
     let mut out = String::new();
     let guids = |is_side: fn(&haproxy_cfg_parser::model::ProxyKind) -> bool| -> HashMap<&str, &str> {
@@ -219,7 +223,7 @@ pub(crate) fn dump(plan: &Plan) -> String {
                 Subject::Server(server).print(guid, Side::Back, &mut out);
             }
         }
-        // Of those that commands have added, what they are made of is kept with them.
+        // A backend added at runtime keeps its own section, which holds its GUID.
         let added = backend.section.as_deref().and_then(guid::of_proxy);
         if let Some(guid) = added.or_else(|| backs.get(backend.name.as_str()).copied()) {
             Subject::Proxy(&backend.stats).print(guid, Side::Back, &mut out);
@@ -236,18 +240,19 @@ fn header(name: &str, side: Side, out: &mut String) {
     out.push('\n');
 }
 
-/// What has a guid.
+/// The counters that belong to one GUID.
 #[derive(Default)]
 struct Named {
     is_proxy: bool,
     is_listener: bool,
-    /// Of a frontend, or of a listener that has some.
+    /// The counters of a frontend, or of a listener with `option socket-stats`.
     front: Option<Arc<ProxyStats>>,
     back: Option<Arc<ProxyStats>>,
     server: Option<Arc<Server>>,
 }
 
-/// All that have a guid; what the running plan has counters of already goes on with them, and is left out.
+/// Indexes all objects by GUID. Counters carried over from the previous plan are left out, so that
+/// they are not overwritten.
 fn named(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, Named> {
     let mut named: HashMap<String, Named> = HashMap::new();
     let runs: HashMap<&str, ()> = previous
@@ -288,7 +293,8 @@ fn named(plan: &Plan, previous: Option<&Plan>) -> HashMap<String, Named> {
     named
 }
 
-/// Sets the counters of what is new in a plan as the text of a file says; gives warnings about that text.
+/// Preloads the counters of a plan's new objects from stats file `text`. Returns warnings about
+/// invalid lines.
 pub(crate) fn preload(plan: &Plan, previous: Option<&Plan>, path: &str, text: &str) -> Vec<String> {
     let (rows, mut faults) = read::read(text);
     let named = named(plan, previous);

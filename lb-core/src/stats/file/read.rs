@@ -1,39 +1,39 @@
-//! The text of such a file: what it says, line by line, and what is wrong with it.
+//! Parser for the stats file.
 
 use crate::plan::guid;
 
-/// Which of the two parts of a file.
+/// One of the two sections of a stats file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Side {
-    /// `#fe`: frontends and listeners.
+    /// The `#fe` section, for frontends and listeners.
     Front,
-    /// `#be`: backends and servers.
+    /// The `#be` section, for backends and servers.
     Back,
 }
 
-/// What a line says of something.
+/// A parsed data line of the stats file.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Row<'a> {
-    /// The line, from 1.
+    /// The one-based line number.
     pub(super) number: usize,
     pub(super) side: Side,
     pub(super) guid: &'a str,
-    /// Columns and numbers.
+    /// Pairs of column name and value.
     pub(super) values: Vec<(&'a str, u64)>,
 }
 
-/// What is wrong.
+/// An error in a stats file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
-    /// The file is no such file: nothing of it counts.
+    /// The input is not a stats file and is ignored entirely.
     Form,
-    /// The head of a part.
+    /// An invalid section header, with its line number.
     Header(usize),
-    /// A line.
+    /// An invalid data line, with its line number.
     Line(usize),
 }
 
-/// Reads a text.
+/// Parses a stats file into records and errors.
 pub(super) fn read(text: &str) -> (Vec<Row<'_>>, Vec<Fault>) {
     let (mut rows, mut faults) = (Vec::new(), Vec::new());
     let mut part: Option<(Side, Vec<&str>)> = None;
@@ -64,7 +64,7 @@ pub(super) fn read(text: &str) -> (Vec<Row<'_>>, Vec<Fault>) {
     (rows, faults)
 }
 
-/// `#fe guid,COLUMN,COLUMN,`; none for a part that is not known.
+/// Parses a header such as `#fe guid,<column>,<column>,`. Returns `None` for an unknown section.
 #[allow(clippy::type_complexity)]
 fn header(line: &str) -> Result<Option<(Side, Vec<&str>)>, ()> {
     let (name, columns) = line.split_once(' ').filter(|(name, _)| name.len() > 1).ok_or(())?;
@@ -83,7 +83,7 @@ fn row<'a>(number: usize, side: Side, columns: &[&'a str], line: &'a str) -> Opt
     if guid.is_empty() || guid::fault(guid).is_some() {
         return None;
     }
-    // What is no number is left out.
+    // Skip values that are not numbers.
     let digits = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
     let value = |(column, text): (&&'a str, &'a str)| {
         Some(text).filter(digits).and_then(|text| text.parse().ok()).map(|number| (*column, number))

@@ -34,7 +34,7 @@ fn what_is_dumped_is_preloaded() {
     let starts: Vec<_> = lines[5..].iter().map(|line| line.split(',').next().unwrap()).collect();
     assert_eq!(starts, ["gs", "gb", "gl"]);
 
-    // In another process, under other names.
+    // Simulate a new process in which the proxies have been renamed.
     let new = plan(
         &TEXT
             .replace("frontend f", "frontend web")
@@ -84,7 +84,7 @@ fn rows_of_the_other_part_are_told() {
     assert_eq!(preload(&plan, None, "/f", "x"), ["config: Invalid stats-file format in file '/f'."]);
 }
 
-/// What haproxy 3.2.26 shows and writes for the same lines.
+/// The expected values match HAProxy 3.2.26 with the same configuration.
 #[test]
 fn listeners_that_count_go_by_their_prefix() {
     let text = "frontend f\n bind 127.0.0.1:80 guid-prefix p\nfrontend g\n option socket-stats\n \

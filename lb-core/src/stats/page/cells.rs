@@ -1,32 +1,33 @@
-//! Which statistics the page shows, in which groups, with which details: by the names of [`COLUMNS`](crate::stats::COLUMNS).
+//! Layout of the statistics table: its column groups and tooltips, defined by the names in
+//! [`COLUMNS`](crate::stats::COLUMNS).
 
 use crate::stats::column::{Column, named};
 use std::sync::LazyLock;
 
-/// How a number is shown.
+/// The display format of a cell.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// As it is, with its thousands apart.
+    /// A number with thousands separators.
     Number,
-    /// A limit: a dash where there is none.
+    /// A limit, shown as a dash if there is none.
     Limit,
-    /// Seconds since something: a dash for never.
+    /// Seconds since an event, shown as a dash if it never happened.
     Age,
-    /// Seconds that something lasted.
+    /// A duration in seconds.
     Duration,
-    /// 1 as a mark, 0 as a dash, for a server; a number for a backend.
+    /// A flag for a server (a mark for 1, a dash for 0), or a count for a backend.
     Mark,
-    /// Text, or a number that counts nothing.
+    /// Text, or a number that is not a quantity.
     Text,
 }
 
-/// Columns of one heading.
+/// A group of columns under one heading.
 pub(super) struct Group {
     pub(super) title: &'static str,
     pub(super) cells: Vec<Cell>,
 }
 
-/// A column of the page.
+/// A column of the HTML table.
 pub(super) struct Cell {
     pub(super) title: &'static str,
     pub(super) kind: Kind,
@@ -34,10 +35,10 @@ pub(super) struct Cell {
     pub(super) details: Vec<Detail>,
 }
 
-/// A line of the details that a cell shows when it is pointed at.
+/// One line of a cell's tooltip.
 pub(super) struct Detail {
     pub(super) text: &'static str,
-    /// A number, or several that belong together.
+    /// The statistics shown together on this line.
     pub(super) columns: Vec<&'static Column>,
 }
 
@@ -156,7 +157,7 @@ const CHECK: &[Line] = &[
     ("It means", &["agent_desc"]),
 ];
 
-/// Details of a row's name (`stats show-legends`).
+/// Tooltip lines for a row's name (`stats show-legends`).
 const LEGENDS: &[Line] = &[
     ("Mode", &["mode"]),
     ("Id", &["iid", "sid"]),
@@ -171,7 +172,7 @@ fn details(lines: &[Line]) -> Vec<Detail> {
     lines.iter().map(|(text, names)| Detail { text, columns: columns(names) }).collect()
 }
 
-/// All groups, in HAProxy's order.
+/// All column groups in HAProxy's order.
 pub(super) static GROUPS: LazyLock<Vec<Group>> = LazyLock::new(|| {
     let cell = |(title, name, kind, lines): &Draft| {
         named(name).map(|column| Cell { title, kind: *kind, column, details: details(lines) })
@@ -182,29 +183,29 @@ pub(super) static GROUPS: LazyLock<Vec<Group>> = LazyLock::new(|| {
         .collect()
 });
 
-/// Details of a row's name.
+/// The tooltip of a row's name.
 pub(super) static OF_NAME: LazyLock<Vec<Detail>> = LazyLock::new(|| details(LEGENDS));
 
-/// The column of the time since the last change of state.
+/// Returns the `lastchg` column, the time since the last state change.
 pub(super) fn since() -> Option<&'static Column> {
     static SINCE: LazyLock<Option<&'static Column>> = LazyLock::new(|| named("lastchg"));
     *SINCE
 }
 
-/// The column of the state.
+/// Returns the `status` column.
 pub(super) fn status() -> Option<&'static Column> {
     static STATUS: LazyLock<Option<&'static Column>> = LazyLock::new(|| named("status"));
     *STATUS
 }
 
-/// The columns of the last check's code, and of how long it took.
+/// Returns the `check_code` and `check_duration` columns.
 pub(super) fn of_last_check() -> [Option<&'static Column>; 2] {
     static OF_CHECK: LazyLock<[Option<&'static Column>; 2]> =
         LazyLock::new(|| ["check_code", "check_duration"].map(named));
     *OF_CHECK
 }
 
-/// Every name that this page asks for, for a test that they exist.
+/// Returns every column name that the page uses, so that a test can check that they exist.
 #[cfg(test)]
 pub(super) fn names() -> Vec<&'static str> {
     let of_lines =

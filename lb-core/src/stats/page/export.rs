@@ -1,4 +1,4 @@
-//! The page's numbers for programs: CSV, typed, JSON.
+//! Machine-readable exports of the statistics page: CSV, typed and JSON.
 
 use super::view::{Form, View};
 use super::{Page, Present};

@@ -1,4 +1,4 @@
-//! The page's form: which servers, and what to do with them.
+//! Parses the admin form of the statistics page, which applies an action to selected servers.
 
 use crate::admin::{Change, ServerState};
 use crate::http::message::Request;
@@ -9,7 +9,7 @@ use crate::server::{Operational, Server};
 use crate::service::decode_field;
 use std::sync::Arc;
 
-/// What became of a form.
+/// The result of a form submission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
     Done,
@@ -24,7 +24,7 @@ impl Outcome {
     pub(super) const ALL: [Self; 6] =
         [Self::Done, Self::Nothing, Self::Wrong, Self::TooLong, Self::Part, Self::Denied];
 
-    /// As the page's address tells it (`;st=DONE`).
+    /// Returns the status code used in the redirect URL, as in `;st=DONE`.
     pub(super) fn code(self) -> &'static str {
         match self {
             Self::Done => "DONE",
@@ -36,7 +36,7 @@ impl Outcome {
         }
     }
 
-    /// As the page tells it.
+    /// Returns the message displayed on the page.
     pub(super) fn text(self) -> &'static str {
         match self {
             Self::Done => "Done: the servers were changed.",
@@ -51,11 +51,11 @@ impl Outcome {
     }
 }
 
-/// An action of the form: its value, its text, and what it does to a server.
+/// An action offered by the form: its submitted value, its label and its effect on a server.
 pub(super) struct Action {
     pub(super) value: &'static str,
     pub(super) text: &'static str,
-    /// Servers that it means nothing to are left as they are.
+    /// Returns true if the action applies to a server. Other servers are left unchanged.
     concerns: fn(&Server) -> bool,
     act: Act,
 }
@@ -63,7 +63,7 @@ pub(super) struct Action {
 #[derive(Clone, Copy)]
 enum Act {
     Change(fn(String, String) -> Change),
-    /// Ends its sessions.
+    /// Terminates the server's sessions.
     End,
 }
 
@@ -71,12 +71,12 @@ const fn action(value: &'static str, text: &'static str, change: fn(String, Stri
     Action { value, text, concerns: |_| true, act: Act::Change(change) }
 }
 
-/// An action for servers that are checked.
+/// Defines an action that only applies to servers with health checks.
 const fn of_checks(value: &'static str, text: &'static str, change: fn(String, String) -> Change) -> Action {
     Action { value, text, concerns: |server| server.check.is_some(), act: Act::Change(change) }
 }
 
-/// An action for servers with an agent.
+/// Defines an action that only applies to servers with an agent check.
 const fn of_agents(value: &'static str, text: &'static str, change: fn(String, String) -> Change) -> Action {
     Action { value, text, concerns: |server| server.agent.is_some(), act: Act::Change(change) }
 }
@@ -97,7 +97,7 @@ fn agent(backend: String, server: String, up: bool) -> Change {
     Change::Agent { backend, server, up }
 }
 
-/// All actions, with HAProxy's values.
+/// All form actions, with the same submitted values as in HAProxy.
 pub(super) static ACTIONS: &[Action] = &[
     action("ready", "Set state to READY", |b, s| state(b, s, ServerState::Ready)),
     action("drain", "Set state to DRAIN", |b, s| state(b, s, ServerState::Drain)),
@@ -114,16 +114,16 @@ pub(super) static ACTIONS: &[Action] = &[
     Action { value: "shutdown", text: "Kill Sessions", concerns: |_| true, act: Act::End },
 ];
 
-/// HAProxy's names for `drain` and `maint` as they were once.
+/// HAProxy's legacy action names and their current equivalents.
 const FORMER: &[(&str, &str)] = &[("stop", "maint"), ("start", "ready")];
 
-/// What a form asks for.
+/// A parsed form submission.
 #[derive(Debug)]
 pub(super) struct Order {
-    /// What is to be told of it, where all that is done.
+    /// The result to report if all changes succeed.
     pub(super) outcome: Outcome,
     pub(super) changes: Vec<Change>,
-    /// Servers whose sessions end.
+    /// Servers whose sessions must be terminated.
     pub(super) end: Vec<Arc<Server>>,
 }
 
@@ -133,7 +133,7 @@ impl Order {
     }
 }
 
-/// What a form asks for. `in_scope` tells which backends the page shows.
+/// Parses a submitted form. `in_scope` returns true for the backends that the page may modify.
 pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) -> Order {
     let (mut backend, mut action, mut servers) = (String::new(), None, Vec::new());
     for field in body.split(|byte| *byte == b'&') {
@@ -172,7 +172,7 @@ pub(super) fn read(body: &[u8], plan: &Plan, in_scope: impl Fn(&str) -> bool) ->
     }
 }
 
-/// A backend by its name, or by its id behind `#`.
+/// Finds a backend by name or by `#<id>`.
 fn find(plan: &Plan, name: &str) -> Option<Arc<Backend>> {
     let id = name.strip_prefix('#').and_then(|id| id.parse::<u32>().ok());
     match id {
@@ -181,7 +181,8 @@ fn find(plan: &Plan, name: &str) -> Option<Arc<Backend>> {
     }
 }
 
-/// A browser says that another site's page sent the form. Programs say nothing, and may.
+/// Returns true if browser headers show that the form was submitted from another site (CSRF).
+/// Clients that send none of these headers are allowed.
 pub(super) fn is_foreign(request: &Request) -> bool {
     let [site, origin, referer] = [&b"sec-fetch-site"[..], b"origin", b"referer"].map(HeaderKey::new);
     if let Some(site) = request.headers.values(&site).next() {

@@ -1,4 +1,4 @@
-//! The page as HTML, in pieces: a head, then a table for each proxy.
+//! Renders the statistics page as HTML in chunks: a header, then one table per proxy.
 
 use super::cells::Kind;
 use super::form::Outcome;
@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 const STYLE: &str = include_str!("style.css");
 
-/// A page on its way.
+/// The state of an HTML page that is being generated.
 pub(super) struct Html {
     page: Arc<Page>,
     view: View,
@@ -26,7 +26,7 @@ pub(super) struct Html {
     extension: Arc<Extension>,
     walk: Walk,
     began: bool,
-    /// The table that is open, and the id of its proxy.
+    /// The proxy ID and table currently being written.
     table: Option<(u32, Table)>,
 }
 
@@ -80,10 +80,10 @@ impl Pieces for Html {
     }
 }
 
-/// A link to another view of the page.
+/// A link that switches to another view of the page.
 struct Link {
     text: &'static str,
-    /// The text when the view is that already, and it leads back.
+    /// The label shown when the option is already active, so that the link turns it off.
     back: &'static str,
     is_set: fn(&View) -> bool,
     form: &'static str,
@@ -114,7 +114,7 @@ static LINKS: &[Link] = &[
 
 const PID: &str = "Pid";
 
-/// Facts of the process: text, and field of `show info`.
+/// The process information shown on the page, as pairs of label and `show info` field.
 const FACTS: &[(&str, &str)] = &[
     ("Process", PID),
     ("Threads", "Nbthread"),
@@ -129,7 +129,7 @@ const FACTS: &[(&str, &str)] = &[
     ("Idle, percent", "Idle_pct"),
 ];
 
-/// What the colours mean.
+/// The legend that explains the row colours.
 const LEGEND: &str = "<section><h2>States</h2><ul class=\"legend\">\
 <li class=\"up\">active UP<li class=\"up backup\">backup UP\
 <li class=\"down\">DOWN<li class=\"going\">going up or down\
@@ -137,7 +137,7 @@ const LEGEND: &str = "<section><h2>States</h2><ul class=\"legend\">\
 <li class=\"nocheck\">not checked</ul></section>";
 
 impl Html {
-    /// What stands above the tables.
+    /// Writes everything above the proxy tables.
     fn head(&self, out: &mut String) {
         let page = &self.page;
         let named = page.node.as_ref().map(|name| name.as_deref().unwrap_or(&self.process.node));
@@ -179,7 +179,7 @@ impl Html {
         }
     }
 
-    /// Numbers of the process.
+    /// Writes the general process information section.
     fn process_facts(&self, out: &mut String) {
         let source = Source { plan: &self.plan, process: &self.process };
         out.push_str("<section><h2>General process information</h2><dl>");
@@ -195,11 +195,12 @@ impl Html {
         out.push_str("</dl></section>");
     }
 
-    /// Other views of the page.
+    /// Writes the scope filter and the links to other views.
     fn links(&self, out: &mut String) {
         let uri = escaped(&self.page.uri);
         out.push_str("<section><h2>Display option</h2><form method=\"get\">");
-        // A form of this method replaces the query that `stats uri` may have.
+        // Submitting a GET form replaces the query string, so repeat any query from `stats uri` as
+        // hidden fields.
         let query = self.page.uri.split_once('?').map_or("", |(_, query)| query);
         for name in query.split('&').filter(|name| !name.is_empty()) {
             let _ = write!(out, "<input type=\"hidden\" name=\"{}\">", escaped(name));
@@ -222,7 +223,7 @@ impl Html {
         out.push_str("</ul></section>");
     }
 
-    /// What became of the form that was sent.
+    /// Writes the result of the last form submission, if any.
     fn notice(&self, out: &mut String) {
         if self.view.status.is_empty() {
             return;
@@ -243,7 +244,7 @@ impl Html {
     }
 }
 
-/// Text in HTML, also between quotes.
+/// Escapes text for use in HTML content or quoted attributes.
 pub(super) fn escaped(text: &str) -> Cow<'_, str> {
     if !text.contains(['&', '<', '>', '"', '\'']) {
         return Cow::Borrowed(text);

@@ -1,4 +1,5 @@
-//! The statistics page (manual 4.2 "stats enable" and its kin; management guide 9.1 for its exports).
+//! The statistics page (manual 4.2 "stats enable" and related directives; management guide 9.1 for
+//! the export formats).
 
 mod cells;
 mod export;
@@ -23,7 +24,7 @@ use std::time::Instant;
 use view::{Form, View};
 
 impl Page {
-    /// The row is in the page's scope, and in what the request asks for.
+    /// Returns true if `row` is within the page's `stats scope` and matches the request's filters.
     fn shows(&self, view: &View, row: &Row<'_>) -> bool {
         let only = Only { up: view.up, no_maint: view.no_maint, ..Only::default() };
         self.has_in_scope(row.proxy()) && view.is_in_scope(row.proxy()) && only.wants(row)
@@ -38,7 +39,7 @@ impl Page {
         View::parse(&String::from_utf8_lossy(rest))
     }
 
-    /// Back to the page, which will tell what became of a form.
+    /// Builds the 303 redirect back to the page, with the result of a form submission in the URL.
     fn see_page(&self, view: &View, outcome: Outcome) -> Message {
         let location = format!("{};st={}{}", self.uri, outcome.code(), view.suffix());
         Message::new(303)
@@ -49,15 +50,15 @@ impl Page {
     }
 }
 
-/// What there is while the page is made.
+/// The state used to render one page.
 struct Present {
-    /// The plan that runs.
+    /// The plan that was active when the request arrived.
     plan: Arc<Plan>,
-    /// The process, and who makes changes.
+    /// The runtime API context, for process information and applying changes.
     admin: Arc<admin::Context>,
 }
 
-/// The service that shows the page of a proxy.
+/// The service that renders a proxy's statistics page.
 pub(crate) struct Show {
     pub(crate) page: Arc<Page>,
     pub(crate) admin: Arc<admin::Context>,
@@ -95,7 +96,8 @@ impl Page {
                     let in_scope = |name: &str| self.has_in_scope(name);
                     let Order { outcome, changes, end } = form::read(body, &present.plan, in_scope);
                     if !end.is_empty() {
-                        // The threads do it; the answer need not wait for them.
+                        // The traffic threads terminate the sessions; the response does not wait
+                        // for them.
                         drop(present.admin.end_sessions(&end));
                     }
                     if !changes.is_empty() {
@@ -122,7 +124,7 @@ impl Page {
             head = head.header("refresh", seconds.to_string());
         }
         if admin && view.form == Form::Html {
-            // The buttons must not be clicked through somebody else's page.
+            // Prevent clickjacking of the admin buttons.
             head = head.header("x-frame-options", "SAMEORIGIN");
         }
         match view.form {
@@ -132,13 +134,13 @@ impl Page {
     }
 }
 
-/// The client that asks for changes.
+/// Identifies the HTTP client that requests changes.
 fn by(exchange: &Exchange) -> By {
     let peer = exchange.session.src.map_or_else(String::new, |client| client.to_string());
     By { socket: format!("statistics of {}", exchange.frontend.name), peer }
 }
 
-/// Makes all changes that can be made; false: one could not.
+/// Applies as many of the changes as possible. Returns false if any failed.
 async fn make(changes: Vec<Change>, admin: &admin::Context, by: &By) -> bool {
     let limit = || Instant::now() + PATIENCE;
     let is_stale = admin.authority.catch_up(limit()).await.is_err();

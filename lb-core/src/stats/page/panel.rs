@@ -1,10 +1,10 @@
-//! The section that an extension adds to the page.
+//! Renders the sections that an extension adds to the statistics page.
 
 use super::html::escaped;
 use crate::extension::{Look, Panel};
 use std::fmt::Write;
 
-/// Writes it.
+/// Writes a panel as an HTML table.
 pub(super) fn write(panel: &Panel, out: &mut String) {
     let (title, summary) = (escaped(&panel.title), escaped(&panel.summary));
     let _ = write!(out, "<div class=\"proxy\"><h3>{title} <small>{summary}</small></h3>");

@@ -1,4 +1,4 @@
-//! The table of a proxy: its name, headings, a row for each side and server, and the form that changes servers.
+//! Renders a proxy's HTML table: its title, headers, rows and admin form.
 
 use super::cells::{self, Detail, GROUPS, Kind, OF_NAME};
 use super::form::ACTIONS;
@@ -11,22 +11,22 @@ use std::borrow::Cow;
 use std::fmt::Write;
 use std::sync::LazyLock;
 
-/// A table that is open.
+/// An HTML table that is being written.
 pub(super) struct Table {
     legends: bool,
     modules: bool,
-    /// The servers can be chosen, and changed by a form.
+    /// Whether the table has the admin form, with a checkbox per server.
     form: bool,
-    /// The proxy's id, by which the form names its backend.
+    /// The proxy ID, which the form submits to identify the backend.
     id: u32,
 }
 
-/// Columns of modules: those behind the mark `-`.
+/// The columns of statistics modules, which follow the `-` separator.
 static MODULES: LazyLock<Vec<&'static Column>> =
     LazyLock::new(|| COLUMNS.iter().skip_while(|column| column.name != "-").skip(1).collect());
 
 impl Table {
-    /// Opens the table of the proxy that `row` is the first row of.
+    /// Starts the table of the proxy whose first row is `row`.
     pub(super) fn begin(
         row: &Row<'_>,
         plan: &Plan,
@@ -81,7 +81,7 @@ impl Table {
             }
         }
         let anchor = format!("{}/{name}", escaped(row.proxy()));
-        // Narrow screens show the state beside the name.
+        // Narrow screens show the state next to the name.
         let status = cells::status().map_or(Value::None, |column| column.read(row));
         let _ =
             write!(out, "<th scope=\"row\" id=\"{anchor}\" data-state=\"{}\">", escaped(&status.text(false)));
@@ -136,7 +136,7 @@ impl Table {
     }
 }
 
-/// `description` of the proxy.
+/// Returns the `description` of the row's proxy.
 fn description<'a>(row: &'a Row<'_>) -> Option<&'a str> {
     match row {
         Row::Frontend(frontend) | Row::Listener(frontend, _) => frontend.description.as_deref(),
@@ -153,7 +153,7 @@ fn name<'a>(row: &'a Row<'_>) -> &'a str {
     }
 }
 
-/// The row's colour.
+/// Returns the CSS class that determines the row's colour.
 fn class(row: &Row<'_>) -> &'static str {
     let server = match row {
         Row::Server(_, server) => server,
@@ -179,7 +179,7 @@ fn colour(server: &Server) -> &'static str {
     }
 }
 
-/// The state with its age, where it has one.
+/// Formats the status, prefixed with the time since the last change where applicable.
 fn state(row: &Row<'_>, status: &Value) -> String {
     let status = shown(status, Kind::Text);
     match row {
@@ -194,7 +194,7 @@ fn state(row: &Row<'_>, status: &Value) -> String {
     }
 }
 
-/// What the last check found out, and in what time: `L7OK/200 in 1ms`.
+/// Formats the last check's result and duration, such as `L7OK/200 in 1ms`.
 fn last_check(row: &Row<'_>, status: &Value) -> String {
     let mut text = shown(status, Kind::Text).into_owned();
     let [code, duration] = cells::of_last_check();
@@ -209,7 +209,7 @@ fn last_check(row: &Row<'_>, status: &Value) -> String {
     text
 }
 
-/// A cell's text, and what more is shown when it is pointed at. `text` is HTML.
+/// Writes a cell's content with a tooltip for its non-empty details. `text` is already HTML.
 fn with_details(text: &str, details: &[Detail], row: &Row<'_>, out: &mut String) {
     let start = out.len();
     out.push_str("<span class=\"tip\" tabindex=\"0\">");
@@ -232,7 +232,7 @@ fn with_details(text: &str, details: &[Detail], row: &Row<'_>, out: &mut String)
     }
 }
 
-/// Statistics of modules, for as many as have any.
+/// Writes a tooltip with the row's non-empty module statistics.
 fn modules(row: &Row<'_>, out: &mut String) {
     let mut filled =
         MODULES.iter().map(|column| (column, column.read(row))).filter(|(_, value)| *value != Value::None);
@@ -244,7 +244,7 @@ fn modules(row: &Row<'_>, out: &mut String) {
     out.push_str("</dl></span></span>");
 }
 
-/// A value as people read it, as HTML.
+/// Formats a value as human-readable HTML.
 pub(super) fn shown(value: &Value, kind: Kind) -> Cow<'_, str> {
     let number = match value {
         Value::U32(number) => u64::from(*number),
@@ -267,7 +267,7 @@ pub(super) fn shown(value: &Value, kind: Kind) -> Cow<'_, str> {
     }
 }
 
-/// Thousands apart, by style alone: who copies the number gets its digits.
+/// Groups digits into thousands using markup only, so that copying the number yields plain digits.
 fn grouped(number: u64) -> String {
     if number < 1000 {
         return number.to_string();
@@ -275,7 +275,7 @@ fn grouped(number: u64) -> String {
     format!("{}<i>{:03}</i>", grouped(number / 1000), number % 1000)
 }
 
-/// The two largest units.
+/// Formats a number of seconds using its two largest units.
 fn duration(seconds: u64) -> String {
     let (days, hours, minutes) = (seconds / 86400, seconds / 3600 % 24, seconds / 60 % 60);
     match (days, hours, minutes) {

@@ -18,7 +18,7 @@ fn addresses_say_what_is_asked_for() {
     assert_eq!(View::parse("/csv").form, Form::Html);
 }
 
-/// Recorded from haproxy 2.6.12: fields and what became of them.
+/// The form bodies and their results were recorded from HAProxy 2.6.12.
 #[test]
 fn forms_come_to_what_haproxy_makes_of_them() {
     for (body, code, changes) in [

@@ -1,6 +1,6 @@
-//! What the end of the page's address asks for: `;csv;norefresh;up;scope=web`.
+//! Display options in the page's URL suffix, such as `;csv;norefresh;up;scope=web`.
 
-/// In which form the numbers are printed.
+/// The output format of the page.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Form {
     #[default]
@@ -10,27 +10,28 @@ pub(super) enum Form {
     Json,
 }
 
-/// What is asked for.
+/// The display options of one request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct View {
     pub(super) form: Form,
-    /// Servers that are down are left out.
+    /// Whether servers that are down are hidden.
     pub(super) up: bool,
-    /// Servers in maintenance are left out.
+    /// Whether servers in maintenance are hidden.
     pub(super) no_maint: bool,
-    /// The page does not load again by itself.
+    /// Whether automatic refresh is disabled.
     pub(super) norefresh: bool,
-    /// Proxies whose names contain this are shown; empty: all.
+    /// Substring that proxy names must contain to be shown. Empty shows all proxies.
     pub(super) scope: String,
-    /// What became of a form that was sent; empty: none was.
+    /// Result code of the previous form submission, or empty if there was none.
     pub(super) status: String,
 }
 
-/// As much of a scope as counts.
+/// Maximum length of the scope filter; the rest is ignored.
 const LONGEST_SCOPE: usize = 20;
 
 impl View {
-    /// From what follows `stats uri` in the target. What is not known is passed over, as by HAProxy.
+    /// Parses the part of the request target after `stats uri`. Unknown options are ignored, as in
+    /// HAProxy.
     pub(super) fn parse(rest: &str) -> Self {
         let mut view = Self::default();
         for part in rest.split([';', '?', '&']) {
@@ -54,7 +55,7 @@ impl View {
         view
     }
 
-    /// The view as the end of an address, but for its form and its status.
+    /// Formats the options as a URL suffix, omitting the output format and the form result.
     pub(super) fn suffix(&self) -> String {
         let mut text = String::new();
         for (is_set, word) in [(self.up, "up"), (self.no_maint, "no-maint"), (self.norefresh, "norefresh")] {
@@ -70,13 +71,13 @@ impl View {
         text
     }
 
-    /// The name contains the scope, in whatever case.
+    /// Returns true if `name` contains the scope filter, ignoring case.
     pub(super) fn is_in_scope(&self, name: &str) -> bool {
         self.scope.is_empty() || name.to_ascii_lowercase().contains(&self.scope.to_ascii_lowercase())
     }
 }
 
-/// Characters of names of proxies.
+/// Returns true if `c` is allowed in a proxy name.
 fn is_name(c: char) -> bool {
     c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.' | ':')
 }

@@ -1,11 +1,11 @@
-//! Metrics that an extension adds.
+//! Converts the metrics added by an extension into Prometheus families.
 
 use super::family::{Content, Sample, histogram, label};
 use super::query::{Query, Scope};
 use crate::extension::{Metric, Reading};
 use prometheus::proto;
 
-/// The families that a query wants; they belong to the process.
+/// Returns the extension metrics that `query` selects. They belong to the `global` scope.
 pub(super) fn families(metrics: Vec<Metric>, query: &Query) -> Vec<proto::MetricFamily> {
     let wanted = metrics.into_iter().filter(|metric| query.wants(Scope::Process, metric.name));
     wanted.filter(|metric| !metric.samples.is_empty()).map(family).collect()

@@ -1,4 +1,4 @@
-//! Metric families, and reading them in batches.
+//! Defines the metric families and collects their samples in batches.
 
 use super::latency::LATENCIES;
 use super::metric::{self, Form, Metric, Missing};
@@ -14,7 +14,7 @@ use prometheus::proto;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-/// What a scrape reads.
+/// The inputs of one scrape.
 #[derive(Debug)]
 pub(super) struct Source {
     pub(super) plan: Arc<Plan>,
@@ -22,22 +22,22 @@ pub(super) struct Source {
     pub(super) query: Query,
 }
 
-/// A family: what it measures and of what.
+/// A metric family, identified by its scope and data source.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Family {
-    /// A field of `show info`, or a fact of the process.
+    /// A process metric, usually a field of `show info`.
     Process(&'static metric::Fact),
     /// A column of `show stat`.
     Column(Scope, &'static Metric),
-    /// A histogram of times, by its index.
+    /// A latency histogram, by its index in `LATENCIES`.
     Latency(Scope, usize),
-    /// A number of name servers.
+    /// A per-nameserver counter.
     Nameserver(&'static Number),
-    /// A number of stick tables.
+    /// A per-stick-table gauge.
     Table(&'static OfTable),
 }
 
-/// A number of a stick table: its name, what it is, and where it comes from.
+/// A stick table metric: its name, help text and reader.
 pub(super) type OfTable = (&'static str, &'static str, fn(&Table) -> u64);
 
 const TABLES: &[OfTable] = &[
@@ -45,7 +45,7 @@ const TABLES: &[OfTable] = &[
     ("used", "Number of entries used in this stick table.", |table| table.used() as u64),
 ];
 
-/// All families: HAProxy's, then our own.
+/// Iterates over all families: HAProxy's first, then lb's own.
 pub(super) fn all() -> impl Iterator<Item = Family> + Send {
     let scopes = [Scope::Frontend, Scope::Listener, Scope::Backend, Scope::Server];
     let process = metric::FACTS.iter().map(Family::Process);
@@ -61,7 +61,7 @@ pub(super) fn all() -> impl Iterator<Item = Family> + Send {
 }
 
 impl Family {
-    /// The family's name.
+    /// Returns the family's full metric name.
     pub(super) fn name(self) -> String {
         let scope = |scope| match scope {
             Scope::Process => "process",
@@ -92,7 +92,7 @@ impl Family {
         }
     }
 
-    /// What it measures.
+    /// Returns the text of the `# HELP` line.
     pub(super) fn help(self) -> &'static str {
         match self {
             Self::Process(fact) => fact.help(),
@@ -106,7 +106,7 @@ impl Family {
         }
     }
 
-    /// The type.
+    /// Returns the Prometheus metric type.
     pub(super) fn kind(self) -> proto::MetricType {
         match self {
             Self::Process(fact) if fact.counter => proto::MetricType::COUNTER,
@@ -116,13 +116,13 @@ impl Family {
         }
     }
 
-    /// The family with what it is read from.
+    /// Creates a collector that reads this family from `source`.
     pub(super) fn with(self, source: &Arc<Source>) -> Collected {
         Collected { family: self, source: Arc::clone(source), walk: None }
     }
 }
 
-/// A family with what it is read from.
+/// Collects the samples of one family in batches.
 pub(super) struct Collected {
     family: Family,
     source: Arc<Source>,
@@ -210,13 +210,13 @@ impl Collected {
     }
 }
 
-/// A value or histogram, with its labels.
+/// A value or histogram with its labels.
 pub(super) struct Sample {
     pub(super) labels: Vec<proto::LabelPair>,
     pub(super) content: Content,
 }
 
-/// What a sample holds.
+/// The value of a sample.
 pub(super) enum Content {
     Number(f64),
     Histogram(proto::Histogram),
@@ -253,20 +253,20 @@ pub(super) fn number(labels: Vec<proto::LabelPair>, value: f64) -> Sample {
     Sample { labels, content: Content::Number(value) }
 }
 
-/// A statistic as a number; none where it has none.
+/// Converts a statistics value to a float. Returns `None` if it is empty or text.
 #[expect(clippy::cast_precision_loss, reason = "Prometheus knows 64-bit floats only")]
 pub(super) fn as_number(value: &Value) -> Option<f64> {
     match value {
         Value::U32(number) => Some(f64::from(*number)),
         Value::U64(number) => Some(*number as f64),
         Value::S32(number) => Some(f64::from(*number)),
-        // Whole, as HAProxy has them.
+        // Truncate to whole seconds, as HAProxy does.
         Value::Seconds(seconds) => Some(seconds.trunc()),
         Value::None | Value::Str(_) => None,
     }
 }
 
-/// The samples of a column for a row.
+/// Appends the samples of one metric for `row`.
 fn column_metrics(metric: &Metric, row: &Row<'_>, into: &mut Vec<Sample>) {
     let read = |name: &str| column::named(name).map_or(Value::None, |column| column.read(row));
     match metric.form {
@@ -324,12 +324,12 @@ fn column_metrics(metric: &Metric, row: &Row<'_>, into: &mut Vec<Sample>) {
     }
 }
 
-/// A sample for each state.
+/// Appends one sample per state, with a `state` label.
 fn one_of(states: &[&'static str], value: impl Fn(&'static str) -> f64, into: &mut Vec<Sample>) {
     into.extend(states.iter().map(|state| number(vec![label("state", state)], value(state))));
 }
 
-/// In which state a row is: 1 for it, 0 for the others.
+/// Appends a row's status samples: 1 for its current state and 0 for the others.
 fn states(row: &Row<'_>, into: &mut Vec<Sample>) {
     let (all, now): (&[&'static str], &str) = match row {
         Row::Server(_, server) => (metric::SERVER_STATES, server_state(server)),
@@ -361,7 +361,7 @@ fn server_state(server: &Server) -> &'static str {
     }
 }
 
-/// Histograms of a row.
+/// Reads the latency histograms of a row.
 struct Latencies<'a>(&'a Row<'a>);
 
 impl Latencies<'_> {
@@ -400,7 +400,8 @@ impl metric::Fact {
     }
 }
 
-/// A histogram of what fell between bounds, and above the last.
+/// Builds a cumulative histogram from per-bucket counts. The last count is for values above the
+/// highest bound.
 pub(super) fn histogram(bounds: &[f64], counts: &[u64], sum: f64) -> proto::Histogram {
     let mut whole = proto::Histogram::default();
     let mut below = 0;

@@ -1,9 +1,9 @@
-//! Histograms of times of exchanges, as Prometheus has them.
+//! Prometheus histograms of request latency.
 
 use crate::proxy::latency::{BOUNDS, Latency, STAGES};
 use prometheus::proto;
 
-/// The histograms: name and what they measure.
+/// The name and help text of each latency histogram.
 pub(super) const LATENCIES: [(&str, &str); STAGES] = [
     ("queue", "Time that requests waited in a queue, in seconds"),
     ("connect", "Time until the connection to the server was there, in seconds"),
@@ -11,7 +11,7 @@ pub(super) const LATENCIES: [(&str, &str); STAGES] = [
     ("total", "Time from the first byte of the request to the end of the response, in seconds"),
 ];
 
-/// The sum of one histogram over threads.
+/// Merges the histogram at `index` over all threads.
 #[expect(clippy::cast_precision_loss, reason = "Prometheus knows 64-bit floats only")]
 pub(super) fn total<'a>(threads: impl Iterator<Item = &'a Box<Latency>>, index: usize) -> proto::Histogram {
     let (counts, sum) = Latency::total(threads, index);

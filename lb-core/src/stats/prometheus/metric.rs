@@ -1,55 +1,55 @@
-//! HAProxy's metrics: which statistic each one is, and how it is written.
+//! Maps HAProxy's Prometheus metrics to the statistics from which they are read.
 
 use super::query::Scope;
 use crate::stats::Process;
 
-/// A metric of proxies or servers.
+/// A metric of frontends, listeners, backends or servers.
 #[derive(Debug)]
 pub(super) struct Metric {
-    /// The name without the scope's.
+    /// The metric name without the `haproxy_<scope>_` prefix.
     pub(super) name: &'static str,
     pub(super) counter: bool,
-    /// Bits of the scopes that have it.
+    /// Bitmask of the scopes that have this metric.
     pub(super) scopes: u8,
-    /// The column of `show stat` that it is.
+    /// The `show stat` column that provides the value.
     pub(super) column: &'static str,
     pub(super) form: Form,
     pub(super) missing: Missing,
 }
 
-/// How a column becomes samples.
+/// The conversion from a column's value to samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Form {
-    /// As it is.
+    /// One sample with the unchanged value.
     Plain,
-    /// Milliseconds, written as seconds.
+    /// One sample, converted from milliseconds to seconds.
     Millis,
-    /// A value for each class of status codes.
+    /// One sample per HTTP status class.
     Codes,
-    /// A value for each state.
+    /// One sample per state.
     Status,
-    /// A value for each result of a health check.
+    /// One sample per health check result.
     CheckStatus,
-    /// Servers of a backend by state.
+    /// The number of a backend's servers in each state.
     AggregatedStatus,
-    /// Servers of a backend by result of their health check.
+    /// The number of a backend's servers with each health check result.
     AggregatedCheckStatus,
 }
 
-/// What is written where a column is empty.
+/// The value exported when a column is empty.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Missing {
-    /// 0: nothing of this kind has happened.
+    /// Export 0, for events that have not occurred.
     Zero,
-    /// Not a number: there is no limit, no check, no server.
+    /// Export NaN, for an absent limit, check or server.
     Nan,
-    /// Nothing: there is no check.
+    /// Omit the sample, for servers without checks.
     Skip,
-    /// 0 where checks are made, which give no such value; else nothing.
+    /// Export 0 if the server has active checks, otherwise omit the sample.
     Checked,
 }
 
-/// Classes of status codes and their columns.
+/// HTTP status classes and their `show stat` columns.
 pub(super) const CODES: &[(&str, &str)] = &[
     ("1xx", "hrsp_1xx"),
     ("2xx", "hrsp_2xx"),
@@ -90,7 +90,7 @@ impl Metric {
     }
 }
 
-/// All metrics of proxies and servers, in HAProxy's order.
+/// All proxy and server metrics in HAProxy's order.
 #[rustfmt::skip]
 pub(super) static METRICS: &[Metric] = &[
     gauge("current_queue", B | S, "qcur"),
@@ -174,23 +174,24 @@ pub(super) static METRICS: &[Metric] = &[
     counter("res_bytes_out_total", F | B | S, "resbout"),
 ];
 
-/// A metric of the process.
+/// A process-level metric.
 #[derive(Debug)]
 pub(super) struct Fact {
-    /// The name without `haproxy_process_`.
+    /// The metric name without the `haproxy_process_` prefix.
     pub(super) name: &'static str,
     pub(super) counter: bool,
     pub(super) source: From,
 }
 
-/// Where a metric of the process comes from.
+/// The source of a process metric's value.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum From {
-    /// A field of `show info`; 0 where it is empty.
+    /// A field of `show info`, exported as 0 if it is empty.
     Field(&'static str),
-    /// Text as a label, with what it is; the value is 1.
+    /// An info metric with value 1: the label name, the help text and the reader of the label's
+    /// value.
     Label(&'static str, &'static str, fn(&Process) -> &str),
-    /// Something that lb does not have: always 0.
+    /// A metric that is always 0 in lb, with its help text.
     Zero(&'static str),
 }
 
@@ -206,7 +207,7 @@ const fn zero(name: &'static str, counter: bool, doc: &'static str) -> Fact {
     Fact { name, counter, source: From::Zero(doc) }
 }
 
-/// All metrics of the process.
+/// All process-level metrics.
 #[rustfmt::skip]
 pub(super) static FACTS: &[Fact] = &[
     Fact { name: "node", counter: false, source: From::Label("node", "Name of the node", |process| &process.node) },

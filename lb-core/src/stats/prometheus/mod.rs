@@ -1,7 +1,8 @@
-//! `http-request use-service prometheus-exporter`: statistics in Prometheus' text format, with HAProxy's names.
+//! The Prometheus exporter (`http-request use-service prometheus-exporter`), which uses HAProxy's
+//! metric names.
 //!
-//! The `prometheus` crate encodes each family in batches of rows, so neither memory nor the time between
-//! two turns of other connections grows with the number of servers.
+//! The `prometheus` crate encodes each family in batches of rows, so neither memory use nor the
+//! delay to other connections grows with the number of servers.
 
 mod added;
 mod family;
@@ -21,7 +22,7 @@ use prometheus::proto::MetricFamily;
 use query::Query;
 use std::sync::Arc;
 
-/// The service.
+/// The `prometheus-exporter` service.
 pub(crate) struct Exporter {
     pub(crate) admin: Arc<admin::Context>,
 }
@@ -57,14 +58,14 @@ impl Service for Exporter {
     }
 }
 
-/// A scrape on its way.
+/// The state of a scrape response that is being generated.
 struct Scrape<I> {
     source: Arc<Source>,
     families: I,
     current: Option<Collected>,
-    /// The `# HELP` and `# TYPE` lines of the current family have been sent.
+    /// Whether the `# HELP` and `# TYPE` lines of the current family have been sent.
     has_header: bool,
-    /// What comes last.
+    /// The extension's metric families, which are written last.
     added: Vec<MetricFamily>,
 }
 
@@ -82,7 +83,7 @@ impl<I: Iterator<Item = Family> + Send> Pieces for Scrape<I> {
     }
 }
 
-/// Batches per piece, which bounds the time of a piece that stays short.
+/// Maximum batches per chunk, which bounds the time spent when batches produce little output.
 const MAX_BATCHES: usize = 16;
 
 impl<I: Iterator<Item = Family>> Scrape<I> {

@@ -1,8 +1,9 @@
-//! What a scrape asks for: `scope=server&metrics=haproxy_server_status&no-maint`.
+//! Parses the query string of a scrape, such as
+//! `scope=server&metrics=haproxy_server_status&no-maint`.
 
 use crate::service::decode_field;
 
-/// A kind of thing that has metrics of its own.
+/// A category of objects that have metrics. The discriminants form a bitmask.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub(super) enum Scope {
@@ -15,7 +16,7 @@ pub(super) enum Scope {
     Listener = 64,
 }
 
-/// Words for scopes, with the bits of those that have metrics here.
+/// The values of the `scope` parameter and their bitmasks.
 const SCOPES: &[(&str, u8)] = &[
     ("global", Scope::Process as u8),
     ("frontend", Scope::Frontend as u8),
@@ -28,29 +29,29 @@ const SCOPES: &[(&str, u8)] = &[
     ("", 0),
 ];
 
-/// A query.
+/// The filters of one scrape.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Query {
     scopes: u8,
-    /// `no-maint`: no servers in maintenance.
+    /// Whether to omit servers in maintenance (`no-maint`).
     pub(super) no_maint: bool,
-    /// `desc-labels`: descriptions of proxies as a label.
+    /// Whether to add proxy descriptions as a label (`desc-labels`).
     pub(super) descriptions: bool,
-    /// `metrics`: only these; empty: all.
+    /// The metrics selected by `metrics=`. Empty selects all.
     only: Vec<String>,
-    /// `metrics` with a `-`: not these.
+    /// The metrics excluded by `metrics=-<name>`.
     without: Vec<String>,
 }
 
 impl Query {
-    /// From the query of the target; none: it names a scope that does not exist. Other words are passed over.
+    /// Parses a query string, ignoring unknown parameters. Returns `None` for an unknown scope.
     pub(super) fn parse(text: &str) -> Option<Self> {
         let mut query = Self::default();
         let mut scoped = false;
         for field in text.split('&') {
             let (name, value) = field.split_once('=').unwrap_or((field, ""));
             match name {
-                // As in HAProxy `scope=` is none, and the word alone an error.
+                // As in HAProxy, `scope=` selects nothing and `scope` without `=` is an error.
                 "scope" if !field.contains('=') => return None,
                 "scope" => {
                     let value = decode_field(value.as_bytes());
@@ -76,7 +77,7 @@ impl Query {
         Some(query)
     }
 
-    /// The family of that name is wanted.
+    /// Returns true if the query selects the family `name` in `scope`.
     pub(super) fn wants(&self, scope: Scope, name: &str) -> bool {
         self.scopes & scope as u8 != 0
             && (self.only.is_empty() || self.only.iter().any(|one| one == name))
@@ -84,7 +85,7 @@ impl Query {
     }
 }
 
-/// A name with its prefix, which may be left out.
+/// Adds the `haproxy_` prefix to a metric name that has no prefix.
 fn full(name: &str) -> String {
     if name.starts_with("haproxy_") || name.starts_with("lb_") {
         name.to_owned()

@@ -31,12 +31,13 @@ fn scrape_from(source: &Arc<Source>) -> String {
     }
 }
 
-/// Names and types of what a scrape printed.
+/// Returns the name and type of each metric family in a scrape.
 fn types(text: &str) -> BTreeMap<&str, &str> {
     text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')).collect()
 }
 
-/// Of things that this plan has none of, and of health checks, which its servers do not have.
+/// Returns true for metrics that the test plan cannot produce, as it has no resolvers, stick tables
+/// or health checks.
 fn is_unused(name: &str) -> bool {
     name.starts_with("resolver_")
         || name.starts_with("sticktable_")
@@ -134,7 +135,7 @@ fn labels_and_values_are_haproxys() {
 fn queries_choose() {
     assert!(Query::parse("scope=foo").is_none() && Query::parse("scope").is_none());
     assert_eq!(scrape("scope="), "");
-    // None has counters of its own here.
+    // No listener in this plan has `option socket-stats`.
     assert_eq!(scrape("scope=listener"), "");
     assert_eq!(types(&scrape("scope=*")), types(&scrape("foo=bar")));
     let text = scrape("scope=%73erver&no-maint");
