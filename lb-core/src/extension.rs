@@ -1,18 +1,21 @@
-//! What a program that runs the engine adds to what operators see of it: commands of the runtime API, metrics, and
-//! sections of the statistics page. All of it is data here; the rooms of the three render it.
+//! Extension points for the program that embeds the engine: runtime API commands, metrics and
+//! sections of the statistics page.
+//!
+//! This module only defines the data. The runtime API, the Prometheus exporter and the statistics
+//! page render it.
 
 use crate::admin::{self, Level};
 use std::fmt;
 use std::pin::Pin;
 
-/// Everything that is added. The default adds nothing.
+/// The commands, metrics and statistics panels added by the embedding program. Empty by default.
 #[derive(Default)]
 pub struct Extension {
-    /// Commands. Where two have the same first words, the longer one is meant.
+    /// Additional runtime API commands. If several match a command line, the longest name wins.
     pub commands: Vec<Command>,
-    /// Metrics, read when they are asked for.
+    /// Callback that collects additional metrics on each scrape.
     pub metrics: Option<Box<dyn Fn() -> Vec<Metric> + Send + Sync>>,
-    /// Sections of the statistics page.
+    /// Callback that builds additional sections of the statistics page.
     pub panels: Option<Box<dyn Fn() -> Vec<Panel> + Send + Sync>>,
 }
 
@@ -23,34 +26,37 @@ impl fmt::Debug for Extension {
 }
 
 impl Extension {
-    /// The command that words name.
+    /// Returns the command whose name is the longest prefix of `words`.
     pub fn command(&self, words: &[String]) -> Option<&Command> {
         let named = |command: &&Command| admin::is_named(command.words, words);
         self.commands.iter().filter(named).max_by_key(|command| command.words.len())
     }
 }
 
-/// Most bytes of a command with its payload where the command changes what nodes share; any other has to fit into `tune.bufsize`.
+/// Maximum size in bytes of a command plus its payload, for commands that modify cluster state. All
+/// other commands must fit in `tune.bufsize`.
 pub const LONGEST_PAYLOAD: usize = 4 << 20;
 
-/// What a command comes to: a text, or why there is none.
+/// The output of a command, or its error message.
 pub type Said = Result<String, String>;
-/// What a command does with the words after its own, and with its payload as one more word behind them, where it has one.
+/// A command handler. It receives the arguments after the command name, followed by the payload, if
+/// any, as one extra argument.
 pub type Run = Box<dyn Fn(Vec<String>) -> Pin<Box<dyn Future<Output = Said> + Send>> + Send + Sync>;
 
-/// A command.
+/// A runtime API command added by the embedding program.
 pub struct Command {
-    /// The words that name it.
+    /// The keywords that form the command name.
     pub words: &'static [&'static str],
-    /// How to call it.
+    /// The syntax shown by `help`.
     pub usage: &'static str,
-    /// What it does, in `help`.
+    /// The one-line description shown by `help`.
     pub doc: &'static str,
-    /// The level that a session needs for it.
+    /// The minimum privilege level required to run the command.
     pub level: Level,
-    /// The command changes what nodes share: a socket needs `cluster-write` for it, and it cannot be for one node alone (`@local`).
+    /// Whether the command modifies cluster state. If so, the socket needs `cluster-write` and the
+    /// `@local` prefix is rejected.
     pub writes: bool,
-    /// Does it.
+    /// The handler that executes the command.
     pub run: Run,
 }
 
@@ -60,55 +66,55 @@ impl fmt::Debug for Command {
     }
 }
 
-/// A family of metrics.
+/// A Prometheus metric family.
 #[derive(Clone, Debug)]
 pub struct Metric {
-    /// The name.
+    /// The metric name.
     pub name: &'static str,
-    /// What it measures.
+    /// The description for the `# HELP` line.
     pub doc: &'static str,
-    /// The metric only rises.
+    /// True for a monotonic counter, false for a gauge.
     pub counter: bool,
-    /// What it is now, by labels.
+    /// The current value for each label set.
     pub samples: Vec<(Vec<(&'static str, String)>, Reading)>,
 }
 
-/// A value of a metric.
+/// The value of a metric sample.
 #[derive(Clone, Debug)]
 pub enum Reading {
-    /// A number.
+    /// The value of a counter or gauge.
     Number(f64),
-    /// A histogram.
+    /// A distribution of observations over buckets.
     Histogram {
-        /// Upper bounds of its buckets, rising.
+        /// Upper bounds of the buckets, in ascending order.
         bounds: &'static [f64],
-        /// How many fell into each, and then how many above the last.
+        /// Number of observations in each bucket, followed by the number above the last bound.
         counts: Vec<u64>,
-        /// The sum of all.
+        /// Sum of all observations.
         sum: f64,
     },
 }
 
-/// A section of the statistics page.
+/// An additional section of the statistics page.
 #[derive(Clone, Debug, Default)]
 pub struct Panel {
-    /// What stands above it.
+    /// The section heading.
     pub title: String,
-    /// A line under that.
+    /// A one-line summary shown below the heading.
     pub summary: String,
-    /// What the columns of its table are.
+    /// The column headers of the table.
     pub head: Vec<&'static str>,
-    /// The rows: how each looks, and its cells.
+    /// The table rows, each with its status and cells.
     pub rows: Vec<(Look, Vec<String>)>,
 }
 
-/// How a row looks.
+/// The status of a panel row, which determines its colour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Look {
-    /// All is well.
+    /// The item is healthy.
     Good,
-    /// The thing is gone.
+    /// The item is down.
     Bad,
-    /// Nothing is known.
+    /// The state of the item is unknown.
     Unknown,
 }

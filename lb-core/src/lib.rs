@@ -1,6 +1,7 @@
-//! Turns a configuration into a running proxy: listening sockets, HTTP exchanges, rules, balancing, logs.
+//! Turns a configuration into a running proxy: listeners, HTTP exchanges, rules, load balancing and
+//! logging.
 //!
-//! The rooms, in the order in which a request meets them, are listed in `ARCHITECTURE.md`.
+//! `ARCHITECTURE.md` lists the modules in the order in which a request passes through them.
 
 pub mod acl;
 mod acme;

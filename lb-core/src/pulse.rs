@@ -1,4 +1,4 @@
-//! What a traffic thread says of itself.
+//! Activity statistics of the traffic threads.
 
 use crate::connect::pool;
 use crate::http::work;
@@ -12,30 +12,30 @@ use nix::sys::time::{TimeVal, TimeValLike};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-/// Numbers of one thread.
+/// A snapshot of one traffic thread's activity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Pulse {
-    /// Tasks that have not ended.
+    /// Number of live tasks.
     pub tasks: u64,
-    /// Connections of clients, idle ones included, and addresses that are accepted on.
+    /// Number of client connections, including idle ones, plus the number of accept loops.
     pub woken: u64,
-    /// Exchanges, TCP sessions and sessions of the runtime API.
+    /// Number of active HTTP exchanges, TCP sessions and runtime API sessions.
     pub sessions: u64,
-    /// Idle connections to servers.
+    /// Number of idle server connections.
     pub idle_servers: u64,
-    /// Sets of buffers that lie ready for exchanges.
+    /// Number of pooled buffer sets available for HTTP exchanges.
     pub sets: u64,
-    /// Large buffers that lie ready for long bodies.
+    /// Number of pooled large buffers available for long bodies.
     pub large: u64,
-    /// Processor time since the start.
+    /// CPU time consumed since the thread started.
     pub cpu: Duration,
-    /// How often it gave the processor up to wait.
+    /// Number of voluntary context switches.
     pub waits: u64,
-    /// How often the system took the processor from it.
+    /// Number of involuntary context switches.
     pub preempted: u64,
 }
 
-/// That of the calling thread.
+/// Returns the activity statistics of the calling thread.
 pub fn pulse() -> Pulse {
     let (sets, large) = work::kept();
     let usage = getrusage(UsageWho::RUSAGE_THREAD).ok();
@@ -54,7 +54,7 @@ pub fn pulse() -> Pulse {
     }
 }
 
-/// What a thread has added to the process's sums.
+/// One thread's current contribution to the process-wide totals.
 #[derive(Debug, Default)]
 pub(crate) struct Beat {
     tasks: u64,
@@ -67,12 +67,12 @@ pub(crate) struct Beat {
     compressed: Flow,
     buffers: u64,
     lent: u64,
-    /// When it did so last, and how long it had worked until then.
+    /// Time of the last update, and the thread's total busy time at that point.
     last: Option<(Instant, Duration)>,
 }
 
 impl Beat {
-    /// Brings the sums up to date; to be called about once a second.
+    /// Updates the process-wide totals. Call this about once per second.
     pub(crate) fn beat(&mut self, plan: &Plan) {
         let metrics = tokio::runtime::Handle::current().metrics();
         let (now, busy) = (Instant::now(), metrics.worker_total_busy_duration(0));
@@ -103,19 +103,20 @@ impl Beat {
     }
 }
 
-/// Bytes that a thread counts, as a rate.
+/// Converts a per-thread byte counter into a rate.
 #[derive(Debug, Default)]
 struct Flow {
-    /// How many there were until the last beat.
+    /// Value of the byte counter at the last update.
     total: u64,
-    /// Their part of the process's sum.
+    /// This thread's contribution to the process-wide rate, in bytes per second.
     rate: u64,
 }
 
 impl Flow {
-    /// `total` of them have come, and the last beat was so long ago; zero: there was none.
+    /// Updates the rate from the byte counter `total`. `passed` is the time since the last update,
+    /// or zero on the first call.
     fn add(&mut self, sum: &AtomicU64, total: u64, passed: Duration) {
-        // Frontends that a reload has removed take their bytes along.
+        // The total can decrease when a reload removes a frontend.
         let come = total.saturating_sub(self.total);
         self.total = total;
         let rate = if passed.is_zero() { 0 } else { come * 1000 / crate::proxy::millis(passed).max(1) };

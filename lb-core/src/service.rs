@@ -1,7 +1,8 @@
-//! What answers a request in a server's place: the statistics page, metrics.
+//! Built-in services that respond to a request instead of a server, such as the statistics page and
+//! the Prometheus exporter.
 //!
-//! A service reads the request and says what is to be sent; the exchange loop sends it. Long bodies come in pieces, so
-//! that their memory stays bounded.
+//! A service inspects the request and returns a response, which the exchange loop sends. Long
+//! bodies are generated in chunks to bound memory use.
 
 use crate::exchange::Exchange;
 use crate::proxy::Page;
@@ -9,34 +10,36 @@ use crate::rule::Message;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
-/// How long a piece of a body is, about: [`Pieces::next`] should stop soon after.
+/// Target size of a body chunk in bytes. [`Pieces::next`] should stop soon after reaching it.
 pub const PIECE: usize = 8 * 1024;
 
-/// A service.
+/// A built-in handler for HTTP requests.
 pub trait Service: Send + Sync {
-    /// What logs name in the server's place.
+    /// Returns the name that is logged in place of the server name.
     fn name(&self) -> &'static str;
 
-    /// `http-response` rules see its answers, as they see a server's.
+    /// Returns true if `http-response` rules apply to this service's responses, as they do to a
+    /// server's.
     fn is_ruled(&self) -> bool {
         true
     }
 
-    /// The service looks at the request's body.
+    /// Returns true if the service needs the request body.
     fn reads_body(&self, exchange: &Exchange) -> bool;
 
-    /// The answer. `body` is the request's as far as it was read; none: it is longer than a buffer or did not come.
+    /// Builds the response. `body` is the part of the request body that was read, or `None` if the
+    /// body exceeds one buffer or never arrived.
     fn answer(self: Arc<Self>, exchange: &Exchange, body: Option<&[u8]>) -> Answer;
 }
 
-/// Which service a request is for.
+/// The service selected for a request.
 #[derive(Clone)]
 pub enum Choice {
     /// The statistics page of a proxy.
     Page(Arc<Page>),
     /// `use-service prometheus-exporter`.
     Exporter,
-    /// One that a rule has found.
+    /// A service instance supplied directly by a rule.
     Own(Arc<dyn Service>),
 }
 
@@ -50,17 +53,18 @@ impl std::fmt::Debug for Choice {
     }
 }
 
-/// Finds a service on the calling thread; none outside traffic threads.
+/// Function that resolves a selected service on the calling thread. Returns `None` outside traffic
+/// threads.
 pub(crate) type Finder = fn(&Choice) -> Option<Arc<dyn Service>>;
 
 static FINDER: OnceLock<Finder> = OnceLock::new();
 
-/// Says who finds services; only the first call counts.
+/// Installs the service resolver. Only the first call has an effect.
 pub(crate) fn set_finder(finder: Finder) {
     let _ = FINDER.set(finder);
 }
 
-/// The service that a request is for; none outside traffic threads.
+/// Resolves `choice` to a service. Built-in services are only available on traffic threads.
 pub(crate) fn find(choice: &Choice) -> Option<Arc<dyn Service>> {
     if let Choice::Own(service) = choice {
         return Some(Arc::clone(service));
@@ -68,19 +72,19 @@ pub(crate) fn find(choice: &Choice) -> Option<Arc<dyn Service>> {
     FINDER.get().and_then(|finder| finder(choice))
 }
 
-/// What a service answers.
+/// The response of a service.
 pub enum Answer {
-    /// A message.
+    /// A complete response.
     Message(Message),
-    /// The head of a message, whose body comes in pieces.
+    /// A response head whose body is generated in chunks.
     Pieces(Message, Box<dyn Pieces>),
-    /// A message that tells what became of something, once that is done.
+    /// A response that becomes available when an asynchronous operation completes.
     Later(Pin<Box<dyn Future<Output = Message> + Send>>),
 }
 
-/// A body in pieces.
+/// A body that is generated incrementally, in chunks.
 pub trait Pieces: Send {
-    /// Appends the next piece to an empty text; false: that was the last.
+    /// Writes the next chunk to the empty string `out`. Returns false after the last chunk.
     fn next(&mut self, out: &mut String) -> bool;
 }
 
@@ -107,7 +111,7 @@ where
     Box::new(Listing(items, write))
 }
 
-/// Undoes the encoding of a field of a form or query (`%41`, `+`).
+/// Decodes a URL-encoded form or query field (`%41`, `+`).
 pub(crate) fn decode_field(text: &[u8]) -> String {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;

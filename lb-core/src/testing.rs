@@ -1,4 +1,4 @@
-//! An exchange without sockets, from a configuration and the bytes of a request.
+//! Test helpers that build an exchange from a configuration and raw request bytes, without sockets.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use crate::compile::{Options, Plan, compile};
@@ -11,13 +11,13 @@ use haproxy_cfg_parser::{Diagnostic, Severity, Source, SystemWorld, parse};
 use std::sync::{Arc, LazyLock};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
-/// Options of a process with one thread.
+/// Returns compiler options for a single-threaded process.
 pub(crate) fn options(previous: Option<&Plan>) -> Options<'_> {
     static WORLD: LazyLock<SystemWorld> = LazyLock::new(SystemWorld::default);
     Options { threads: 1, maxconn: 100, world: &*WORLD, previous, held: &[] }
 }
 
-/// Compiles a configuration over the plan that runs; all errors when there is one.
+/// Compiles a configuration, as a reload of `previous` if given. Returns all errors on failure.
 pub(crate) fn plan(text: &str, previous: Option<&Plan>) -> Result<Plan, Vec<Diagnostic>> {
     let (config, mut findings) = parse(&[Source::new("test.cfg", text)], &SystemWorld::default());
     findings.retain(|finding| finding.severity == Severity::Alert);
@@ -27,13 +27,13 @@ pub(crate) fn plan(text: &str, previous: Option<&Plan>) -> Result<Plan, Vec<Diag
     compile(&Arc::new(config), &options(previous)).map(|(plan, _)| plan)
 }
 
-/// The first frontend of a configuration; all errors when there is one.
+/// Compiles a configuration and returns its first frontend, or all errors.
 pub(crate) fn frontend(text: &str) -> Result<Arc<Frontend>, Vec<Diagnostic>> {
-    // Expressions ask the plan for other proxies as long as the process lives.
+    // Leak the plan: expressions use it to find other proxies for the lifetime of the process.
     Ok(Arc::clone(Box::leak(Box::new(plan(text, None)?)).frontends.first().unwrap()))
 }
 
-/// The frontend `f` of `mode http` with these lines.
+/// Compiles an HTTP frontend named `f` containing the given directives.
 pub(crate) fn http_frontend(lines: &str) -> Arc<Frontend> {
     let text = format!(
         "defaults\n mode http\n timeout client 2s\n timeout server 2s\n timeout connect 2s\nlisten f\n bind 127.0.0.1:80\n{lines}\n"
@@ -41,7 +41,8 @@ pub(crate) fn http_frontend(lines: &str) -> Arc<Frontend> {
     frontend(&text).unwrap_or_else(|findings| panic!("{lines}\n{findings:#?}"))
 }
 
-/// An exchange of a client 127.0.0.1:1234 that reached 127.0.0.1:80 at 2023-11-14 22:13:20.123 UTC.
+/// Builds an exchange for client 127.0.0.1:1234, accepted on 127.0.0.1:80 at 2023-11-14
+/// 22:13:20.123 UTC.
 pub(crate) fn exchange(frontend: Arc<Frontend>, head: &[u8]) -> Exchange {
     let (now, wall) = (Instant::now(), UNIX_EPOCH + Duration::from_millis(1_700_000_000_123));
     let mut request = Request::default();
@@ -76,7 +77,7 @@ pub(crate) fn exchange(frontend: Arc<Frontend>, head: &[u8]) -> Exchange {
     }
 }
 
-/// Gives an exchange a response.
+/// Parses `head` as the response of `exchange`.
 pub(crate) fn respond(exchange: &mut Exchange, head: &[u8]) {
     let method = exchange.request.method;
     let parsed = parse_response(head, 101, method, &mut exchange.response, &mut Connection::default());

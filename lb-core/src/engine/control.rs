@@ -1,5 +1,5 @@
-//! The control thread: what has to be done beside traffic and must not hold it up. Health checks, mails, the
-//! resolution of names and the servers of rings run here.
+//! The control thread, which runs background work that must not delay traffic: health checks, email
+//! alerts, DNS resolution and forwarding to ring servers.
 
 use super::{Errands, Phase, Shared, Yielding, discovered};
 use crate::acme::run::{self as acme, Deed, Maker, Speaks};
@@ -26,20 +26,21 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 
-/// From one look at threads that end to the next.
+/// Interval for polling whether the traffic threads have exited.
 const LOOK: Duration = Duration::from_millis(10);
-/// How long a process that is to end at once waits for its last spans, which have a second.
+/// How long an exiting process waits for the final span export, which itself times out after one
+/// second.
 const PATIENCE_AT_LAST: Duration = Duration::from_millis(1200);
 
-/// Starts the thread when the first plan comes that has anything for it.
+/// Handle to the control thread, which is started lazily by the first plan that needs it.
 pub(super) struct Control {
     probes: Arc<dyn ProbePolicy>,
     running: AtomicBool,
-    /// To the thread, once it runs.
+    /// Sends flush requests to the control thread once it is running.
     calls: Mutex<Option<UnboundedSender<Call>>>,
 }
 
-/// Asks for the spans that wait to be sent; dropped when they are.
+/// A request to export pending spans. The control thread drops it when the export is done.
 type Call = mpsc::Sender<Infallible>;
 
 impl Control {
@@ -47,7 +48,8 @@ impl Control {
         Self { probes, running: AtomicBool::new(false), calls: Mutex::default() }
     }
 
-    /// Has the spans of requests that have ended sent, since the process is about to end. Takes a moment where there are any.
+    /// Exports the spans of finished requests before the process exits. Blocks briefly if tracing
+    /// is configured.
     pub(super) fn flush(&self, plan: &Plan) {
         let calls = self.calls.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (call, done) = mpsc::channel();
@@ -56,13 +58,13 @@ impl Control {
         }
     }
 
-    /// Starts the thread if it does not run yet and `plan`, the one that is about to run, has anything for it.
+    /// Starts the control thread if it is not running and the upcoming `plan` needs it.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the runtime or the thread cannot be created.
     pub(super) fn start(&self, shared: &Shared, plan: &Plan) -> io::Result<()> {
         let checks = plan.backends.load().iter().any(|backend| !backend.watches.load().is_empty());
-        // Commands may add servers that are checked.
+        // The runtime API may add servers with health checks later.
         let commands = plan.binds.iter().any(|bind| bind.listener.level.is_some());
         let probed = !listen::watched(plan).is_empty();
         let idle = plan.resolvers.is_empty()
@@ -113,16 +115,17 @@ struct Thread {
     errands: Errands,
     stage: Arc<Stage>,
     authority: Arc<dyn Authority>,
-    /// The engine does not end before this is dropped.
+    /// Keeps the engine from finishing until it is dropped.
     held: mpsc::Sender<Infallible>,
-    /// Traffic threads that have not ended.
+    /// Number of traffic threads still running.
     alive: Arc<AtomicU32>,
     called: UnboundedReceiver<Call>,
 }
 
 impl Thread {
-    /// Serves each plan in turn. Checks end when the engine drains: as in HAProxy, a proxy that stops does not check its
-    /// servers any more. Names are resolved to the end, for running requests may ask for some.
+    /// Runs the background tasks of each successive plan. As in HAProxy, health checks stop when
+    /// the engine starts draining. DNS resolution continues until exit because active requests may
+    /// need it.
     async fn run(mut self) {
         let mut checks = Drivers::new(Arc::clone(&self.probes));
         let mut sections = Sections::default();
@@ -172,7 +175,8 @@ impl Thread {
                 .for_each(deliver::drive);
             drop((plan, yielding));
             tokio::select! {
-                // A plan that came just before the end has requests, and these have spans.
+                // Handle a pending reload before shutdown: its plan may have served requests whose
+                // spans must be exported.
                 biased;
                 Ok(()) = self.reloads.changed() => {}
                 Ok(()) = revised.changed() => {}
@@ -180,7 +184,7 @@ impl Thread {
                     std::mem::take(&mut traces).finish().await;
                     drop(call);
                 }
-                // An error means that the engine is gone, which is an end as well.
+                // An error means that the engine was dropped, which also ends the loop.
                 _ = self.phase.wait_for(|phase| *phase >= Phase::Draining) => break,
             }
         }
@@ -193,7 +197,8 @@ impl Thread {
             });
         }
         if !traces.is_empty() {
-            // The last requests have spans as well, unless they are not waited for.
+            // Wait for the last requests so that their spans are exported, unless a flush is
+            // requested first.
             let mut call = None;
             while call.is_none() && self.alive.load(Ordering::Acquire) > 0 {
                 tokio::select! {
@@ -209,7 +214,7 @@ impl Thread {
         let _ = self.phase.wait_for(|phase| *phase >= Phase::Stopped).await;
     }
 
-    /// Has it looked whether clients are served at addresses that are not always this node's.
+    /// Starts the self-tests that check whether the VIP listeners are serving clients.
     fn watch(&self, plan: &Plan) {
         for listen::Watched { listener, frontend, probe, permits } in listen::watched(plan) {
             let watcher = Watcher {
@@ -226,10 +231,10 @@ impl Thread {
     }
 }
 
-/// Makes what a task for certificates has to be changed.
+/// Applies an action requested by an ACME task.
 async fn make(stage: Arc<Stage>, authority: Arc<dyn Authority>, deed: Deed) -> Result<(), String> {
     let (list, edit) = match deed {
-        // The node that is asked for the proof must have it.
+        // Replicate the challenge response, since the CA may query any node.
         Deed::Proof(map, token, print) => {
             (map, PatternEdit::Add { version: None, entries: vec![(token, Some(print))] })
         }
@@ -249,13 +254,13 @@ async fn make(stage: Arc<Stage>, authority: Arc<dyn Authority>, deed: Deed) -> R
     authority.propose(&stage, Change::Patterns { list, edit }, &by, Instant::now() + PATIENCE).await
 }
 
-/// The `resolvers` sections whose tasks run.
+/// The `resolvers` sections whose tasks are running.
 #[derive(Default)]
 struct Sections(Vec<Weak<Resolvers>>);
 
 impl Sections {
-    /// Starts the tasks of new sections and tells all which servers they serve. One that the plan does not have any more
-    /// serves none, and ends with the last plan that has it.
+    /// Starts the tasks of new `resolvers` sections and gives each section the current backends. A
+    /// removed section gets none and ends with the last plan that references it.
     fn serve(&mut self, plan: &Plan) {
         let gone = |section: &Arc<Resolvers>| !plan.resolvers.iter().any(|known| Arc::ptr_eq(known, section));
         for section in self.0.iter().filter_map(Weak::upgrade).filter(gone) {

@@ -11,7 +11,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 
-/// Limit on the idle servers of one update that are logged one by one as they leave.
+/// Maximum number of idle servers per update whose removal is logged individually.
 const MAX_LOGGED_DEPARTURES: usize = 100;
 
 /// Lists the `discover` lines of a plan.
@@ -81,8 +81,9 @@ fn apply(plan: &Plan, backend: &Backend, line: &Discovery, steps: Vec<Step>) {
     delete_servers(plan, backend, &deletions);
 }
 
-/// Deletes the idle servers of a mass departure without passing through maintenance, whose log line
-/// counts the whole backend for each of them. [`MAX_LOGGED_DEPARTURES`] still take the usual path.
+/// Deletes idle servers directly when many leave at once. Putting each into maintenance would count
+/// the whole backend for every log line. The first [`MAX_LOGGED_DEPARTURES`] still take the usual
+/// path.
 fn delete_idle_in_bulk(plan: &Plan, backend: &Backend, steps: &[Step]) {
     let leaving =
         steps.iter().filter_map(|step| if let Step::Leave(name) = step { Some(name) } else { None });

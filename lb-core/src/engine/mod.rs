@@ -1,4 +1,4 @@
-//! The one handle that the binary holds: starts, drains and stops the threads that carry traffic.
+//! The handle through which the binary starts, reloads, drains and stops the traffic threads.
 
 mod control;
 mod discovered;
@@ -33,51 +33,55 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
 
-/// What the binary adds to the engine.
+/// Callbacks and settings that the binary supplies to the engine.
 pub struct Hooks {
-    /// Runs on each traffic thread before it carries traffic, with its index from 0 (`cpu-map`).
+    /// Called on each traffic thread before it serves traffic, with its zero-based index. Used for
+    /// `cpu-map`.
     pub thread_start: Box<dyn Fn(usize) + Send + Sync>,
-    /// The authority that decides on changes that the runtime API asks for: this node alone, or a cluster.
+    /// Commits the changes requested through the runtime API, locally or through a cluster.
     pub authority: Arc<dyn admin::Authority>,
-    /// What the process says of itself.
+    /// Process information for `show info` and the statistics page.
     pub process: Arc<stats::Process>,
-    /// Whether this node makes health checks, and what becomes of their results.
+    /// Decides whether this node runs health checks and how their results are used.
     pub probes: Arc<dyn ProbePolicy>,
-    /// `stats timeout`: how long a session of the runtime API may be idle.
+    /// Idle timeout of a runtime API session (`stats timeout`).
     pub admin_timeout: Duration,
-    /// What the program adds to what operators see.
+    /// Additional commands, metrics and statistics panels.
     pub extension: Extension,
 }
 
-/// What all threads of an engine share.
+/// State shared by all threads of an engine.
 pub(crate) struct Shared {
     pub(crate) plan: Arc<ArcSwap<Plan>>,
-    /// Where the plan is changed.
+    /// Serialises runtime changes with reloads.
     stage: Arc<admin::Stage>,
     pub(crate) threads: usize,
-    /// Counts reloads; threads look for what is new when it changes.
+    /// Reload counter. Threads pick up the new plan when it changes.
     pub(crate) reloads: watch::Sender<u64>,
-    /// Work on plans before this generation ends at once.
+    /// Sessions on plans older than this generation are terminated immediately.
     pub(crate) ended: AtomicU64,
     pub(crate) phase: watch::Sender<Phase>,
     pub(crate) thread_start: Box<dyn Fn(usize) + Send + Sync>,
     pub(crate) admin: Arc<admin::Context>,
-    /// Traffic threads that have not ended.
+    /// Number of traffic threads still running.
     pub(crate) alive: Arc<AtomicU32>,
-    /// Sessions of the runtime API that came by another way than a `stats socket`: for the thread that takes the receiver.
+    /// Queue of runtime API sessions that did not arrive on a `stats socket`. The thread that takes
+    /// the receiver serves them.
     pub(crate) sessions: mpsc::Sender<Visitor>,
     pub(crate) visitors: Mutex<Option<mpsc::Receiver<Visitor>>>,
-    /// For each thread, what it is asked to do; taken by it.
+    /// The receiving end of each thread's mailbox, taken by that thread at startup.
     pub(crate) errands: Vec<Mutex<Option<mpsc::Receiver<Errand>>>>,
-    /// Plans that reloads have left, held until nothing runs on them: no traffic thread is the last to have one.
+    /// Plans replaced by reloads. They are kept until unused, so that no traffic thread pays for
+    /// dropping one.
     left: Arc<Mutex<Vec<Arc<Plan>>>>,
-    /// For each thread, sockets that it has not taken yet.
+    /// For each thread, the listening sockets that it has not picked up yet.
     pub(crate) sockets: Vec<Mutex<Sockets>>,
-    /// Closes when the control thread has handed on what its successor is to know; none: there is no such thread.
+    /// Closes once the control thread has passed its state to the next process. `None` if there is
+    /// no control thread.
     handover: Mutex<Option<std::sync::mpsc::Receiver<Infallible>>>,
 }
 
-/// Sessions that wait for their thread.
+/// Maximum number of runtime API sessions queued for a traffic thread.
 const VISITORS: usize = 64;
 
 /// A running proxy.
@@ -88,7 +92,7 @@ pub struct Engine {
 }
 
 impl Engine {
-    /// Starts the traffic threads of a plan on sockets that [`crate::listen::bind`] made.
+    /// Starts the traffic threads for `plan` on sockets created by [`crate::listen::bind`].
     pub fn start(plan: Arc<Plan>, sockets: Sockets, hooks: Hooks) -> io::Result<Self> {
         service::set_finder(threads::service);
         let threads = plan.threads;
@@ -139,13 +143,13 @@ impl Engine {
             let shared = Arc::clone(&shared);
             move || serve(shared)
         })?;
-        // A reload, or another engine in the same process, is no start.
+        // Record only the first start, not a reload or a second engine in this process.
         let _ =
             process::live().boot.compare_exchange(0, clock::millis(), Ordering::Relaxed, Ordering::Relaxed);
         Ok(Self { shared, control, server: Mutex::new(Some(server)) })
     }
 
-    /// Accepts nothing more, ends idle connections, lets running exchanges finish.
+    /// Stops accepting connections, closes idle ones and lets active exchanges finish.
     pub fn soft_stop(&self) {
         self.shared.phase.send_if_modified(|phase| {
             let change = *phase < Phase::Draining;
@@ -154,23 +158,23 @@ impl Engine {
         });
     }
 
-    /// Has what is to be told of requests that have ended sent (`filter opentelemetry`), for a process that ends without stopping the
-    /// engine. Takes a second at most, and nothing where there is none.
+    /// Exports pending OpenTelemetry spans, for a process that exits without stopping the engine.
+    /// Blocks for up to about a second, or not at all if no tracing filter is configured.
     pub fn flush(&self) {
         self.control.flush(&self.shared.plan.load());
     }
 
-    /// Ends everything at once.
+    /// Stops the engine and terminates all connections immediately.
     pub fn stop(&self) {
         self.shared.phase.send_replace(Phase::Stopped);
     }
 
-    /// Accepts nothing until [`Self::resume`].
+    /// Stops accepting connections until [`Self::resume`] is called.
     pub fn pause(&self) {
         self.shift(Phase::Running, Phase::Paused);
     }
 
-    /// Accepts again after [`Self::pause`].
+    /// Resumes accepting connections after [`Self::pause`].
     pub fn resume(&self) {
         self.shift(Phase::Paused, Phase::Running);
     }
@@ -185,25 +189,27 @@ impl Engine {
         });
     }
 
-    /// The plan that runs.
+    /// Returns the active plan.
     pub fn plan(&self) -> Arc<Plan> {
         self.shared.plan.load_full()
     }
 
-    /// Puts a plan that was compiled over the running one in its place. `sockets` are those of addresses that the
-    /// running one does not have ([`crate::listen::bind_new`]).
+    /// Activates `plan`, which must have been compiled against the active plan. `sockets` are those
+    /// for newly added addresses ([`crate::listen::bind_new`]).
     ///
-    /// New requests take the new plan, running ones finish on theirs, or, where it is `hard`, end at once. A socket whose address stays is never closed; one
-    /// whose address is gone is emptied first.
+    /// New requests use the new plan. Requests in progress finish on their own plan, or are
+    /// terminated if `hard` is set. A socket whose address remains is never closed; a removed one
+    /// has its accept queue drained first.
     ///
     /// # Errors
-    /// Descriptors could not be duplicated, or a thread not be started; the running plan stays.
+    /// Fails if a file descriptor cannot be duplicated or a thread cannot be started. The active
+    /// plan then stays in place.
     pub fn reload(&self, plan: Arc<Plan>, sockets: Sockets, hard: bool) -> io::Result<()> {
         let _yielding = Yielding::begin();
         let shared = &self.shared;
         let sets = sockets.split(shared.threads)?;
         self.control.start(shared, &plan)?;
-        // From here on nothing fails.
+        // The remaining steps cannot fail.
         for (slot, set) in shared.sockets.iter().zip(sets) {
             slot.lock().unwrap_or_else(PoisonError::into_inner).extend(set);
         }
@@ -218,8 +224,9 @@ impl Engine {
         Ok(())
     }
 
-    /// Drops the plans that reloads have left and that nothing runs on any more. True: some are still in use, so that it is worth
-    /// another look. Dropping a large plan takes its time, which is the caller's: no traffic thread's.
+    /// Drops replaced plans that are no longer in use. Returns true if some remain, in which case
+    /// the caller should try again later. Dropping a large plan is slow, so it happens here rather
+    /// than on a traffic thread.
     pub fn sweep(&self) -> bool {
         let mut left = self.shared.left.lock().unwrap_or_else(PoisonError::into_inner);
         let (unused, used) =
@@ -231,18 +238,19 @@ impl Engine {
         some
     }
 
-    /// Serves a session of the runtime API on this socket, whose client has said something already. Too many that wait
-    /// are closed.
+    /// Serves a runtime API session on `socket`, from which `said` has already been read. Closes
+    /// the socket if too many sessions are queued.
     pub fn serve_session(&self, socket: OwnedFd, level: admin::Level, said: Vec<u8>) {
         let _ = self.shared.sessions.try_send((socket, level, said));
     }
 
-    /// True when all traffic threads have ended.
+    /// Returns true once all traffic threads have exited.
     pub fn is_finished(&self) -> bool {
         self.shared.alive.load(Ordering::Acquire) == 0
     }
 
-    /// Blocks until all traffic threads have ended; for one caller, others return at once.
+    /// Blocks until all traffic threads have exited. Only the first caller blocks; later calls
+    /// return immediately.
     pub fn wait(&self) {
         let server = self.server.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(server) = server {
@@ -251,7 +259,7 @@ impl Engine {
     }
 }
 
-/// Runs Pingora's server with the one service that holds our threads, until they have ended.
+/// Runs a Pingora server with a single service that owns the traffic threads, until they exit.
 fn serve(shared: Arc<Shared>) {
     let conf = ServerConf { threads: 1, grace_period_seconds: Some(0), ..ServerConf::default() };
     let mut server = Server::new_with_opt_and_conf(None, conf);
@@ -261,7 +269,7 @@ fn serve(shared: Arc<Shared>) {
     server.run(RunArgs { shutdown_signal: Box::new(Ended(ended)) });
 }
 
-/// The service: it starts the traffic threads and waits for their end.
+/// The Pingora service that starts the traffic threads and waits for them to exit.
 struct Traffic {
     shared: Arc<Shared>,
     done: Option<watch::Sender<bool>>,
@@ -271,7 +279,7 @@ struct Traffic {
 impl Service for Traffic {
     async fn start_service(&mut self, _fds: Option<ListenFds>, _shutdown: ShutdownWatch, _listeners: usize) {
         let shared = Arc::clone(&self.shared);
-        // Joining blocks; Pingora's runtime has nothing else to do, but its blocking pool is made for it.
+        // Joining threads blocks, so run it on the blocking pool of Pingora's runtime.
         let joined = tokio::task::spawn_blocking(move || threads::run_all(&shared)).await;
         if joined.is_err() {
             tracing::error!("a traffic thread could not be joined");
@@ -290,14 +298,14 @@ impl Service for Traffic {
     }
 }
 
-/// Pingora is told to shut down once the traffic threads have ended; signals are the binary's.
+/// Shuts Pingora down once the traffic threads have exited. The binary handles signals itself.
 struct Ended(watch::Receiver<bool>);
 
 #[async_trait]
 impl ShutdownSignalWatch for Ended {
     async fn recv(&self) -> ShutdownSignal {
         let mut ended = self.0.clone();
-        // An error means that the service is gone, which is an end as well.
+        // An error means that the service was dropped, which also calls for shutdown.
         let _ = ended.wait_for(|ended| *ended).await;
         ShutdownSignal::FastShutdown
     }

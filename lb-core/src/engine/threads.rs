@@ -1,4 +1,4 @@
-//! The traffic threads: a runtime each, and what the tasks on a thread share.
+//! The traffic threads, each with its own runtime and thread-local state.
 
 use super::Shared;
 use crate::admin;
@@ -20,14 +20,14 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-/// How long connections may take to end when all end at once.
+/// Time allowed for connections to finish after a hard stop.
 const LAST_WORDS: Duration = Duration::from_millis(100);
 
 thread_local! {
     static ADMIN: RefCell<Option<Arc<admin::Context>>> = const { RefCell::new(None) };
 }
 
-/// Finds a service of statistics; none outside traffic threads.
+/// Instantiates the selected statistics service. Returns `None` outside traffic threads.
 pub(super) fn service(choice: &Choice) -> Option<Arc<dyn Service>> {
     let admin = admin()?;
     Some(match choice {
@@ -37,7 +37,7 @@ pub(super) fn service(choice: &Choice) -> Option<Arc<dyn Service>> {
     })
 }
 
-/// What the runtime API looks at and acts on; none outside traffic threads.
+/// Returns the runtime API context, or `None` outside traffic threads.
 pub fn admin() -> Option<Arc<admin::Context>> {
     ADMIN.with_borrow(Clone::clone)
 }
@@ -47,7 +47,7 @@ fn set_phase(phase: Phase) {
     thread::set_phase(phase);
 }
 
-/// Starts all traffic threads and waits for their end.
+/// Starts all traffic threads and waits for them to exit.
 pub(super) fn run_all(shared: &Arc<Shared>) {
     let threads: Vec<_> = (0..shared.threads)
         .filter_map(|index| {
@@ -60,7 +60,7 @@ pub(super) fn run_all(shared: &Arc<Shared>) {
             });
             if let Err(error) = &started {
                 tracing::error!(index, %error, "cannot start a traffic thread");
-                // Nobody would accept on its sockets.
+                // Stop the engine: no thread would accept connections on this thread's sockets.
                 shared.phase.send_replace(Phase::Stopped);
                 shared.alive.fetch_sub(1, Ordering::AcqRel);
             }
@@ -72,11 +72,11 @@ pub(super) fn run_all(shared: &Arc<Shared>) {
             tracing::error!("a traffic thread panicked");
         }
     }
-    // One that panicked has not counted itself out.
+    // A thread that panicked has not decremented the counter.
     shared.alive.store(0, Ordering::Release);
     let handover = shared.handover.lock().unwrap_or_else(PoisonError::into_inner).take();
     if let Some(handover) = handover.filter(|_| *shared.phase.borrow() >= Phase::Draining) {
-        // An error means that nothing is left to hand on; nothing else comes.
+        // No message is ever sent; the channel closes when the state transfer is complete.
         let _ = handover.recv();
     }
 }
@@ -90,14 +90,16 @@ fn run(index: usize, shared: &Arc<Shared>) {
         Err(error) => return tracing::error!(%error, "cannot start a runtime"),
     };
     runtime.block_on(live(index, shared));
-    // Dropping the runtime ends every task; pools hold sockets that are registered with it.
+    // Dropping the runtime cancels all tasks. Clear the pools first, as their sockets are
+    // registered with it.
     runtime.block_on(async {
         shared::clear();
         pool::clear();
     });
 }
 
-/// Carries traffic until told to stop, or until nothing is left after being told to drain.
+/// Main loop of a traffic thread. Runs until the engine stops, or until draining leaves no
+/// connections.
 async fn live(index: usize, shared: &Arc<Shared>) {
     let mut phases = shared.phase.subscribe();
     set_phase(*phases.borrow_and_update());
@@ -108,7 +110,7 @@ async fn live(index: usize, shared: &Arc<Shared>) {
     current::follow(Arc::clone(&shared.plan));
     take_sockets(index, shared, &mut acceptors);
     let mut tick = tokio::time::interval(Duration::from_secs(1));
-    // When plans that reloads have left end, and the generation of the one after.
+    // The `hard-stop-after` deadline of each replaced plan, with the generation of its successor.
     let mut left: VecDeque<(tokio::time::Instant, u64)> = VecDeque::new();
     let mut visitors = shared.visitors.lock().ok().and_then(|mut visitors| visitors.take());
     let mut errands = shared.errands.get(index).and_then(|slot| slot.lock().ok()?.take());
@@ -172,7 +174,8 @@ async fn live(index: usize, shared: &Arc<Shared>) {
     }
 }
 
-/// Ends work on plans before that generation: it says so in the log, and what cannot end at once is dropped.
+/// Terminates sessions on plans older than `generation`. They are logged, and dropped if they
+/// cannot finish immediately.
 fn end_before(generation: u64) {
     if current::end_before(generation) {
         roll::cut(|row| row.generation < generation);
@@ -180,20 +183,20 @@ fn end_before(generation: u64) {
     }
 }
 
-/// Ends what runs, which says so in the log. What does not end at once is dropped.
+/// Terminates all sessions and waits briefly for them to be logged. Any that remain are dropped.
 async fn conclude() {
     roll::cut(|_| true);
     let _ = tokio::time::timeout(LAST_WORDS, drained()).await;
 }
 
-/// Takes the sockets that came with a plan.
+/// Starts accepting on the sockets that the latest plan added for this thread.
 fn take_sockets(index: usize, shared: &Shared, acceptors: &mut Acceptors) {
     let sockets =
         shared.sockets.get(index).and_then(|slot| slot.lock().ok().map(|mut own| std::mem::take(&mut *own)));
     acceptors.take(&shared.admin, sockets.unwrap_or_default());
 }
 
-/// Waits until no connection and no accepting task is left on this thread.
+/// Waits until this thread has no connections or accept loops left.
 async fn drained() {
     while woken() > 0 {
         tokio::time::sleep(Duration::from_millis(5)).await;

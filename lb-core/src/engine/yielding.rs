@@ -1,4 +1,4 @@
-//! Long work that leaves the processor to traffic again and again.
+//! Makes long-running work yield the CPU to traffic threads at short intervals.
 
 use crate::sys;
 use nix::sys::signal::{SigEvent, SigevNotify, Signal};
@@ -7,16 +7,16 @@ use nix::time::ClockId;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// What wakes the thread to it: nobody else sends this one, which is ignored where it has no handler.
+/// The signal that triggers a yield. Nothing else sends `SIGURG`, and it is ignored by default.
 const SIGNAL: Signal = Signal::SIGURG;
-/// After so long the processor is offered again.
+/// Interval between yields.
 const EVERY: Duration = Duration::from_nanos(sys::TURN.unsigned_abs());
 
-/// As long as it is held, the thread that made it offers its processor every 0.1 ms to others that want it.
+/// A guard that makes the creating thread yield the CPU every 0.1 ms while it is alive.
 ///
-/// By itself the kernel looks only at its ticks, some milliseconds apart, whether the turn of another thread has come: a thread
-/// that steps back (nice(2)) gets few such turns, but each is a pause that clients notice. Work that is done under it meets
-/// interrupted system calls, which the kernel restarts where it can.
+/// The kernel only preempts at scheduler ticks, which are milliseconds apart. A low-priority thread
+/// (nice(2)) is rarely scheduled, but each of its time slices is a pause that clients notice.
+/// System calls made under this guard may be interrupted; the kernel restarts them where it can.
 #[must_use = "the processor is offered as long as this is held"]
 #[derive(Debug)]
 pub struct Yielding {
@@ -24,7 +24,7 @@ pub struct Yielding {
 }
 
 impl Yielding {
-    /// Begins. Where the system has no timer left, the thread runs as before.
+    /// Starts yielding periodically. Has no effect if no timer can be created.
     pub fn begin() -> Self {
         static HANDLED: OnceLock<bool> = OnceLock::new();
         let timer = || {
@@ -47,7 +47,7 @@ mod tests {
     fn the_thread_is_interrupted_while_it_is_held() {
         let yielding = Yielding::begin();
         assert!(yielding._timer.is_some());
-        // Each returns when a signal has been handled, and by nothing else.
+        // `pause` only returns after a signal has been handled.
         nix::unistd::pause();
         nix::unistd::pause();
     }

@@ -80,7 +80,7 @@ fn resolve(path: &Path) -> io::Result<(OwnedFd, OsString)> {
 }
 
 fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[u8]) -> io::Result<()> {
-    // `crt DIRECTORY` skips names with a leading dot.
+    // `crt <directory>` skips names with a leading dot, so it never loads the temporary file.
     let temporary = format!(".lb-{:016x}.tmp", fastrand::u64(..));
     let (temporary, name) = (temporary.as_str(), name.as_os_str());
     let mut file = File::from(open(directory, temporary, OFlag::O_WRONLY | OFlag::O_CREAT | OFlag::O_EXCL)?);
@@ -93,7 +93,7 @@ fn write(operation: Operation, directory: &OwnedFd, name: &OsString, content: &[
         _ => renameat(directory, temporary, directory, name),
     };
     let written = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| Ok(publish()?));
-    // Already gone after a successful rename.
+    // The temporary file no longer exists after a successful rename.
     let _ = unlinkat(directory, temporary, UnlinkatFlags::NoRemoveDir);
     written?;
     File::from(open(directory, ".", OFlag::O_RDONLY)?).sync_all()
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(execute(Operation::Read, &path("real/file"), b"").unwrap(), b"text");
         assert!(path("link").is_symlink());
         execute(Operation::Read, &path("loop"), b"").unwrap_err();
-        // Only root can give a link away.
+        // Only root can change the owner of a link.
         if lb_harness::skip::unless_root() {
             lchown(path("directory"), Some(65_534), None).unwrap();
             execute(Operation::Read, &path("link"), b"").unwrap_err();

@@ -39,7 +39,7 @@ pub fn connect(socket: UnixStream) {
     MONITOR.get_or_init(|| Mutex::new(socket));
 }
 
-/// Reads a file as this process sees it, or else through the monitor.
+/// Reads a file directly, falling back to the monitor process if that fails.
 pub(crate) async fn read(path: &str) -> io::Result<Vec<u8>> {
     let path = path.to_owned();
     let read = move || {
