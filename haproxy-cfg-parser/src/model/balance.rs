@@ -1,85 +1,87 @@
-//! Which server a request goes to: algorithms, hashes, cookies, kept connections (manual 4.2).
+//! Server selection: balancing algorithms, hashing, persistence cookies and connection reuse
+//! (manual 4.2).
 
 use super::{Expr, Place};
 
-/// `balance` (manual 4.2).
+/// A `balance` line, which selects the load balancing algorithm (manual 4.2).
 #[derive(Clone, Debug)]
 pub struct Balance {
     /// The algorithm's canonical name: `roundrobin`, `static-rr`, `leastconn`, `first`, `source`, `uri`, `url_param`, `hdr`, `random`, `rdp-cookie`, `hash`.
     pub algorithm: &'static str,
-    /// The argument words: for `hdr(Host)` the name, then the following words.
+    /// Arguments of the algorithm. For `hdr(Host)`, the header name comes first, then the remaining
+    /// words.
     pub args: Vec<String>,
-    /// The expression of `hash EXPR`.
+    /// Sample expression of `balance hash EXPR`.
     pub expr: Option<Expr>,
-    /// Where.
+    /// Location of the `balance` line.
     pub place: Place,
 }
 
-/// `hash-type METHOD FUNCTION MODIFIER`.
+/// A `hash-type METHOD FUNCTION MODIFIER` line.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HashType {
-    /// True for `consistent`.
+    /// True for `consistent`, false for `map-based`.
     pub consistent: bool,
-    /// `sdbm`, `djb2`, `wt6`, `crc32`, `none`.
+    /// Hash function, if given: `sdbm`, `djb2`, `wt6`, `crc32` or `none`.
     pub function: Option<&'static str>,
-    /// `avalanche`.
+    /// Whether the `avalanche` modifier is set.
     pub avalanche: bool,
 }
 
-/// `cookie NAME ...` of a proxy (manual 4.2).
+/// A proxy's `cookie NAME ...` line, which enables cookie-based persistence (manual 4.2).
 #[derive(Clone, Debug)]
 pub struct Cookie {
-    /// The cookie's name.
+    /// Name of the persistence cookie.
     pub name: String,
-    /// `rewrite`, `insert` or `prefix`.
+    /// Persistence method: `rewrite`, `insert` or `prefix`.
     pub mode: Option<CookieMode>,
-    /// `indirect`.
+    /// `indirect`: do not resend the cookie to clients that have a valid one.
     pub indirect: bool,
-    /// `nocache`.
+    /// `nocache`: mark responses with an inserted cookie as non-cacheable.
     pub nocache: bool,
-    /// `postonly`.
+    /// `postonly`: insert the cookie only in responses to POST requests.
     pub postonly: bool,
-    /// `preserve`.
+    /// `preserve`: leave the cookie untouched if the server sets it.
     pub preserve: bool,
-    /// `httponly`.
+    /// `httponly`: add the `HttpOnly` attribute.
     pub httponly: bool,
-    /// `secure`.
+    /// `secure`: add the `Secure` attribute.
     pub secure: bool,
-    /// `domain`s.
+    /// Values of the `domain` options.
     pub domains: Vec<String>,
-    /// `maxidle`, in seconds.
+    /// `maxidle`: idle time after which the cookie is ignored, in seconds.
     pub maxidle: Option<u64>,
-    /// `maxlife`, in seconds.
+    /// `maxlife`: age after which the cookie is ignored, in seconds.
     pub maxlife: Option<u64>,
-    /// `dynamic`.
+    /// `dynamic`: derive cookie values from server addresses and `dynamic-cookie-key`.
     pub dynamic: bool,
-    /// `attr` values.
+    /// Extra cookie attributes from the `attr` options.
     pub attrs: Vec<String>,
-    /// Where.
+    /// Location of the `cookie` line.
     pub place: Place,
 }
 
-/// What a persistence cookie does.
+/// Method by which the server ID is stored in a persistence cookie.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CookieMode {
-    /// `rewrite`.
+    /// `rewrite`: replace the value of the cookie that the server sets.
     Rewrite,
-    /// `insert`.
+    /// `insert`: add a dedicated cookie to the response.
     Insert,
-    /// `prefix`.
+    /// `prefix`: prepend the server ID to an existing cookie.
     Prefix,
 }
 
-/// `http-reuse`.
+/// `http-reuse`: policy for sharing idle server connections between clients.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HttpReuse {
-    /// `never`.
+    /// `never`: idle connections are not shared.
     Never,
-    /// `safe`, the default.
+    /// `safe` (the default): only requests after a client's first one reuse connections.
     #[default]
     Safe,
-    /// `aggressive`.
+    /// `aggressive`: first requests may also use connections that have already been reused.
     Aggressive,
-    /// `always`.
+    /// `always`: any request may use any idle connection.
     Always,
 }

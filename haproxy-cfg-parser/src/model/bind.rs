@@ -5,92 +5,92 @@ use super::{Address, Place};
 /// A `bind` line: one or more addresses with common options (manual 5.1).
 #[derive(Clone, Debug)]
 pub struct Bind {
-    /// The addresses, comma-separated in the file.
+    /// Addresses from the comma-separated list, each with its original text.
     pub addresses: Vec<(Address, String)>,
-    /// The options, in order: the row's name and its argument words.
+    /// Options that apply to all the addresses.
     pub options: BindOptions,
-    /// Where.
+    /// Location of the `bind` line.
     pub place: Place,
 }
 
 /// Options of a `bind` line.
 #[derive(Clone, Debug, Default)]
 pub struct BindOptions {
-    /// `name`.
+    /// `name`: listener name shown in statistics.
     pub name: Option<String>,
-    /// `id`.
+    /// `id`: numeric ID of the listener.
     pub id: Option<u32>,
-    /// `maxconn`.
+    /// `maxconn`: maximum number of concurrent connections.
     pub maxconn: Option<u64>,
-    /// `backlog`.
+    /// `backlog`: length of the listen queue.
     pub backlog: Option<u32>,
-    /// `interface`.
+    /// `interface`: network interface to which the socket is bound.
     pub interface: Option<String>,
-    /// `mode`, as octal bits.
+    /// `mode`: permission bits of a UNIX socket.
     pub mode: Option<u32>,
-    /// `user`, `uid`.
+    /// `user`: owner of a UNIX socket, by name.
     pub user: Option<String>,
-    /// `uid`.
+    /// `uid`: owner of a UNIX socket, by ID.
     pub uid: Option<u32>,
-    /// `group`.
+    /// `group`: group of a UNIX socket, by name.
     pub group: Option<String>,
-    /// `gid`.
+    /// `gid`: group of a UNIX socket, by ID.
     pub gid: Option<u32>,
-    /// `v4v6`.
+    /// `v4v6`: an IPv6 wildcard socket also accepts IPv4.
     pub v4v6: bool,
-    /// `v6only`.
+    /// `v6only`: an IPv6 wildcard socket accepts only IPv6.
     pub v6only: bool,
-    /// `tfo`.
+    /// `tfo`: enable TCP Fast Open.
     pub tfo: bool,
-    /// `transparent`.
+    /// `transparent`: allow binding to a non-local address.
     pub transparent: bool,
-    /// `defer-accept`.
+    /// `defer-accept`: accept a connection only once data arrives.
     pub defer_accept: bool,
-    /// `mss`.
+    /// `mss`: TCP maximum segment size.
     pub mss: Option<i32>,
-    /// `tcp-ut`, in milliseconds.
+    /// `tcp-ut`: TCP user timeout, in milliseconds.
     pub tcp_user_timeout: Option<u64>,
-    /// `accept-proxy`.
+    /// `accept-proxy`: require a PROXY protocol header.
     pub accept_proxy: bool,
-    /// `accept-netscaler-cip`: the number that the header starts with.
+    /// `accept-netscaler-cip`: magic number that starts the NetScaler Client IP header.
     pub accept_netscaler: Option<u32>,
-    /// `ssl`.
+    /// `ssl`: terminate TLS on this listener.
     pub ssl: bool,
-    /// `thread` and `process` words.
+    /// Argument of `thread` or `process`, unparsed.
     pub thread: Option<String>,
-    /// `shards`.
+    /// Argument of `shards`, unparsed.
     pub shards: Option<String>,
-    /// `nice`.
+    /// `nice`: scheduling priority of this listener's connections.
     pub nice: Option<i32>,
-    /// `level` of a stats socket.
+    /// `level`: access level of a stats socket.
     pub level: Option<Level>,
-    /// `expose-fd listeners`.
+    /// `expose-fd listeners`: allow passing listening sockets to a new process.
     pub expose_fd: bool,
-    /// `cluster-write` of a stats socket.
+    /// `cluster-write`: allow commands on this stats socket to change cluster-wide state.
     pub cluster_write: bool,
-    /// `severity-output`.
+    /// `severity-output`: format of the severity prefix in runtime API responses.
     pub severity_output: Option<&'static str>,
-    /// `nbconn`: how many connections an address of `rhttp@` keeps.
+    /// `nbconn`: number of connections that an `rhttp@` listener keeps open.
     pub nbconn: Option<u32>,
-    /// All others, as written: the row's name and its arguments.
+    /// Options without a field of their own, as (keyword, unparsed arguments).
     pub others: Vec<(&'static str, Vec<String>)>,
 }
 
 /// A `stats socket` line.
 #[derive(Clone, Debug)]
 pub struct StatsSocket {
-    /// Address and options.
+    /// Address and options, which have the syntax of a `bind` line.
     pub bind: Bind,
 }
 
-/// Level of a stats socket.
+/// Access level of a stats socket.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Level {
-    /// `user`.
+    /// `user`: read access to non-sensitive data.
     User,
-    /// `operator`, the default.
+    /// `operator` (the default): read access and non-sensitive changes.
     #[default]
     Operator,
-    /// `admin`.
+    /// `admin`: full access.
     Admin,
 }

@@ -3,130 +3,132 @@
 use super::{Action, Address, Expr, LogFormat, Place};
 use std::time::Duration;
 
-/// Which kind of check a section asks for; the last option of its lines counts.
+/// Health check protocol of a proxy. If several check options are given, the last one wins.
 #[derive(Clone, Debug, Default)]
 pub enum CheckKind {
-    /// None of the options: a connection is enough.
+    /// No check option: a successful connection counts as healthy.
     #[default]
     Connect,
-    /// `option tcp-check`.
+    /// `option tcp-check`: run the `tcp-check` rules.
     Tcp,
-    /// `option httpchk`, with the request that its line gives; none: an `http-check send` has taken it up, or the section
-    /// has rules of its own and the option is its defaults'.
+    /// `option httpchk`, with the request given on that line. `None` if the request was merged into
+    /// an `http-check send` rule, or if the option is inherited from `defaults` and the proxy has
+    /// its own rules.
     Http(Option<Box<CheckRequest>>),
-    /// `option ssl-hello-chk`.
+    /// `option ssl-hello-chk`: send an SSLv3 ClientHello.
     SslHello,
-    /// `option smtpchk`, with the greeting.
+    /// `option smtpchk`, with the hello command to send.
     Smtp(String),
-    /// `option ldap-check`.
+    /// `option ldap-check`: send an anonymous LDAPv3 bind request.
     Ldap,
-    /// `option mysql-check`, with the user, and true for `pre-41`.
+    /// `option mysql-check`, with the user name and whether `pre-41` is set.
     MySql(Option<(String, bool)>),
-    /// `option pgsql-check`, with the user.
+    /// `option pgsql-check`, with the user name.
     PgSql(String),
-    /// `option redis-check`.
+    /// `option redis-check`: send a Redis `PING`.
     Redis,
-    /// `option spop-check`.
+    /// `option spop-check`: perform an SPOP HELLO handshake.
     Spop,
-    /// `option external-check`.
+    /// `option external-check`: run an external command.
     External,
 }
 
-/// What a section says about health checks.
+/// Health check settings of a proxy.
 #[derive(Clone, Debug, Default)]
 pub struct Checks {
-    /// The kind.
+    /// Protocol used for the checks.
     pub kind: CheckKind,
     /// `http-check` rules in order, `comment` lines included.
     pub http: Vec<CheckStep>,
     /// `tcp-check` rules in order, `comment` lines included.
     pub tcp: Vec<CheckStep>,
-    /// `http-check disable-on-404`.
+    /// `http-check disable-on-404`: drain a server that responds with 404.
     pub disable_on_404: bool,
-    /// `http-check send-state`.
+    /// `http-check send-state`: send the server's state in a request header.
     pub send_state: bool,
-    /// `option log-health-checks`.
+    /// `option log-health-checks`: log changes in check results.
     pub log: bool,
-    /// `external-check command`.
+    /// `external-check command`: executable run for external checks.
     pub command: Option<String>,
-    /// `external-check path`.
+    /// `external-check path`: value of `PATH` for external checks.
     pub path: Option<String>,
 }
 
-/// A line of a scripted check.
+/// One `http-check` or `tcp-check` rule.
 #[derive(Clone, Debug)]
 pub struct CheckStep {
-    /// What to do.
+    /// Action of the rule.
     pub action: CheckAction,
-    /// `comment` on the line.
+    /// Text of the rule's `comment` option.
     pub comment: Option<String>,
-    /// Where.
+    /// Location of the rule.
     pub place: Place,
 }
 
-/// What a line of a scripted check does.
+/// Action of an `http-check` or `tcp-check` rule.
 #[derive(Clone, Debug)]
 pub enum CheckAction {
-    /// `comment`: a text for the lines that follow.
+    /// `comment`: text reported if a subsequent rule fails.
     Comment(String),
-    /// `connect`.
+    /// `connect`: open a new connection.
     Connect(Box<CheckConnect>),
-    /// `send`, `send-binary`: these bytes.
+    /// `send` or `send-binary`, with the bytes to send.
     Send(Vec<u8>),
-    /// `send-lf`, `send-binary-lf`: a format; true for hexadecimal digits.
+    /// `send-lf` or `send-binary-lf`. The flag is true if the format produces hexadecimal digits to
+    /// decode.
     SendFormat(LogFormat, bool),
-    /// `http-check send`.
+    /// `http-check send`: send an HTTP request.
     Request(Box<CheckRequest>),
-    /// `expect`.
+    /// `expect`: match the response against a pattern.
     Expect(Box<CheckExpect>),
-    /// `set-var`, `set-var-fmt`, `unset-var`.
+    /// `set-var`, `set-var-fmt` or `unset-var`.
     Variable(Action),
 }
 
-/// `connect` of a scripted check.
+/// Options of an `http-check connect` or `tcp-check connect` rule.
 #[derive(Clone, Debug, Default)]
 pub struct CheckConnect {
-    /// `default`: as the server's line has it.
+    /// `default`: use the check options of the `server` line.
     pub default: bool,
-    /// `addr`.
+    /// `addr`: address to connect to.
     pub address: Option<Address>,
-    /// `port`, a number.
+    /// `port`, if given as a number.
     pub port: Option<u16>,
-    /// `port`, an expression.
+    /// `port`, if given as a sample expression.
     pub port_expr: Option<Expr>,
-    /// `send-proxy`.
+    /// `send-proxy`: send a PROXY protocol header.
     pub send_proxy: bool,
-    /// `via-socks4`.
+    /// `via-socks4`: connect through the server's SOCKS4 proxy.
     pub via_socks4: bool,
-    /// `linger`: closes cleanly.
+    /// `linger`: close the connection cleanly instead of with a reset.
     pub linger: bool,
-    /// `ssl`.
+    /// `ssl`: use TLS.
     pub ssl: bool,
-    /// `sni`.
+    /// `sni`: server name for the TLS handshake.
     pub sni: Option<String>,
-    /// `alpn`.
+    /// `alpn`: comma-separated protocols to advertise.
     pub alpn: Option<String>,
-    /// `proto`.
+    /// `proto`: multiplexer protocol, e.g. `h2`.
     pub proto: Option<String>,
 }
 
-/// A request of a scripted check; what is not set keeps its default.
+/// HTTP request sent by a health check. Unset fields take their defaults.
 #[derive(Clone, Debug, Default)]
 pub struct CheckRequest {
-    /// `meth`; default `OPTIONS`.
+    /// `meth`: request method; defaults to `OPTIONS`.
     pub method: Option<String>,
-    /// `uri` or `uri-lf`; default `/`.
+    /// `uri` or `uri-lf`: request target; defaults to `/`.
     pub uri: Option<CheckText>,
-    /// `ver`; default `HTTP/1.0`.
+    /// `ver`: HTTP version; defaults to `HTTP/1.0`.
     pub version: Option<String>,
-    /// `hdr`.
+    /// `hdr` options, as (name, value).
     pub headers: Vec<(String, LogFormat)>,
-    /// `body` or `body-lf`.
+    /// `body` or `body-lf`: request body.
     pub body: Option<CheckText>,
 }
 
 impl CheckRequest {
-    /// Takes over what `other` says.
+    /// Overwrites the fields that are set in `other`.
     pub(crate) fn overwrite(&mut self, other: Self) {
         let Self { method, uri, version, headers, body } = other;
         self.method = method.or(self.method.take());
@@ -139,109 +141,109 @@ impl CheckRequest {
     }
 }
 
-/// A text, or a format that makes one.
+/// A string in a check rule, either literal or a log format.
 #[derive(Clone, Debug)]
 pub enum CheckText {
-    /// As written.
+    /// A literal string.
     Plain(String),
-    /// A log format.
+    /// A log format, evaluated for each check.
     Format(LogFormat),
 }
 
-/// `expect` of a scripted check.
+/// An `http-check expect` or `tcp-check expect` rule.
 #[derive(Clone, Debug)]
 pub struct CheckExpect {
-    /// `!`.
+    /// Whether the match is negated with `!`.
     pub inverse: bool,
-    /// What is looked for.
+    /// Pattern that the response is matched against.
     pub pattern: CheckPattern,
-    /// `min-recv`.
+    /// `min-recv`: minimum number of bytes to receive before matching.
     pub min_recv: Option<u32>,
-    /// `ok-status`: `L7OK`, `L7OKC`, `L6OK`, `L4OK`.
+    /// `ok-status`: check status on success (`L7OK`, `L7OKC`, `L6OK` or `L4OK`).
     pub ok_status: Option<&'static str>,
-    /// `error-status`: `L7OKC`, `L7RSP`, `L7STS`, `L6RSP`, `L4CON`.
+    /// `error-status`: check status on failure (`L7OKC`, `L7RSP`, `L7STS`, `L6RSP` or `L4CON`).
     pub error_status: Option<&'static str>,
-    /// `tout-status`: `L7TOUT`, `L6TOUT`, `L4TOUT`.
+    /// `tout-status`: check status on timeout (`L7TOUT`, `L6TOUT` or `L4TOUT`).
     pub timeout_status: Option<&'static str>,
-    /// `on-success`.
+    /// `on-success`: message reported if the rule succeeds.
     pub on_success: Option<LogFormat>,
-    /// `on-error`.
+    /// `on-error`: message reported if the rule fails.
     pub on_error: Option<LogFormat>,
-    /// `status-code`.
+    /// `status-code`: expression for the status code that is reported.
     pub status_code: Option<Expr>,
 }
 
-/// What an answer is looked through for.
+/// Pattern of an `expect` rule.
 #[derive(Clone, Debug)]
 pub enum CheckPattern {
-    /// `string`: in the answer, or in its body.
+    /// `string`: a substring of the response (TCP) or of its body (HTTP).
     Text(String),
-    /// `rstring`.
+    /// `rstring`: a regular expression.
     Regex(String),
-    /// `string-lf`.
+    /// `string-lf`: a substring given as a log format.
     Format(LogFormat),
-    /// `binary`.
+    /// `binary`: a byte sequence.
     Binary(Vec<u8>),
-    /// `rbinary`: in the answer's hexadecimal digits.
+    /// `rbinary`: a regular expression matched against the hex-encoded response.
     BinaryRegex(String),
-    /// `binary-lf`.
+    /// `binary-lf`: a log format that produces a hex-encoded byte sequence.
     BinaryFormat(LogFormat),
-    /// `status`: ranges of codes.
+    /// `status`: inclusive ranges of HTTP status codes.
     Status(Vec<(u16, u16)>),
-    /// `rstatus`.
+    /// `rstatus`: a regular expression matched against the HTTP status code.
     StatusRegex(String),
-    /// `hdr`, and `fhdr` with true.
+    /// `hdr` or `fhdr`: a response header.
     Header {
-        /// `fhdr`: the whole value is one.
+        /// True for `fhdr`, which does not split the value at commas.
         full: bool,
-        /// `name`.
+        /// Pattern for the header name.
         name: CheckMatch,
-        /// `value`.
+        /// Pattern for the header value, if any.
         value: Option<CheckMatch>,
     },
 }
 
-/// A pattern with its matching method (`-m`).
+/// A header pattern with its match method (`-m`).
 #[derive(Clone, Debug)]
 pub struct CheckMatch {
-    /// `str`, `beg`, `end`, `sub`, `reg`.
+    /// Match method: `str`, `beg`, `end`, `sub` or `reg`.
     pub method: &'static str,
-    /// What it is compared with.
+    /// Pattern to compare against.
     pub text: CheckText,
 }
 
-/// Check options of a server.
+/// Health check options of a server.
 #[derive(Clone, Debug, Default)]
 pub struct CheckOptions {
-    /// `check`.
+    /// `check`: enable health checks.
     pub enabled: bool,
-    /// `inter`.
+    /// `inter`: interval between checks.
     pub inter: Option<Duration>,
-    /// `fastinter`.
+    /// `fastinter`: interval while the server is in transition between up and down.
     pub fastinter: Option<Duration>,
-    /// `downinter`.
+    /// `downinter`: interval while the server is down.
     pub downinter: Option<Duration>,
-    /// `rise`.
+    /// `rise`: consecutive successes needed to mark the server up.
     pub rise: Option<u32>,
-    /// `fall`.
+    /// `fall`: consecutive failures needed to mark the server down.
     pub fall: Option<u32>,
-    /// `port`.
+    /// `port`: port to check instead of the server's.
     pub port: Option<u16>,
-    /// `addr`.
+    /// `addr`: address to check instead of the server's.
     pub addr: Option<Address>,
-    /// `track BACKEND/SERVER`.
+    /// `track [BACKEND/]SERVER`: server whose state this one follows.
     pub track: Option<String>,
-    /// `observe`.
+    /// `observe`: layer at which live traffic is monitored for errors.
     pub observe: Option<Observe>,
-    /// `error-limit`.
+    /// `error-limit`: consecutive errors that trigger the `on-error` action.
     pub error_limit: Option<u32>,
-    /// `on-error`.
+    /// `on-error`: action taken when `error-limit` is reached.
     pub on_error: Option<OnError>,
-    /// `on-marked-down shutdown-sessions`.
+    /// Whether `on-marked-down shutdown-sessions` is set.
     pub shutdown_sessions: bool,
-    /// `on-marked-up shutdown-backup-sessions`.
+    /// Whether `on-marked-up shutdown-backup-sessions` is set.
     pub shutdown_backup_sessions: bool,
-    /// `init-state`.
+    /// `init-state`: state of the server before its first check.
     pub initial: InitState,
     /// `agent-check` and its parameters.
     pub agent: AgentOptions,
@@ -250,79 +252,80 @@ pub struct CheckOptions {
 /// `agent-check` and its parameters.
 #[derive(Clone, Debug, Default)]
 pub struct AgentOptions {
-    /// `agent-check`.
+    /// `agent-check`: enable the agent check.
     pub enabled: bool,
-    /// `agent-addr`.
+    /// `agent-addr`: address of the agent, if not the server's.
     pub addr: Option<Address>,
-    /// `agent-port`.
+    /// `agent-port`: TCP port of the agent.
     pub port: Option<u16>,
-    /// `agent-inter`.
+    /// `agent-inter`: interval between agent checks.
     pub inter: Option<Duration>,
-    /// `agent-send`.
+    /// `agent-send`: string sent to the agent after connecting.
     pub send: Option<String>,
 }
 
-/// What of the traffic is watched for errors.
+/// Layer at which `observe` monitors live traffic for errors.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observe {
-    /// `layer4`: connections.
+    /// `layer4`: connection errors.
     Layer4,
-    /// `layer7`: responses.
+    /// `layer7`: HTTP response errors.
     Layer7,
 }
 
-/// What is thought of a server before its first check (manual 5.2 "init-state").
+/// State of a server before its first health check (manual 5.2 "init-state").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum InitState {
-    /// Up, until `fall` checks in a row fail.
+    /// Up until `fall` consecutive checks fail.
     FullyUp,
-    /// Up, until one fails.
+    /// Up until one check fails.
     #[default]
     Up,
-    /// Down, until one passes.
+    /// Down until one check passes.
     Down,
-    /// Down, until `rise` checks in a row pass.
+    /// Down until `rise` consecutive checks pass.
     FullyDown,
 }
 
-/// What too many errors in a row lead to.
+/// Action taken when observed traffic reaches `error-limit` consecutive errors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnError {
-    /// `fastinter`.
+    /// `fastinter`: switch to the fast check interval.
     FastInter,
-    /// `fail-check`, the default.
+    /// `fail-check` (the default): count one failed health check.
     #[default]
     FailCheck,
-    /// `sudden-death`.
+    /// `sudden-death`: mark the server down on the next failed check.
     SuddenDeath,
-    /// `mark-down`.
+    /// `mark-down`: mark the server down immediately.
     MarkDown,
 }
 
 /// A `mailers` section (manual 3.6).
 #[derive(Clone, Debug, Default)]
 pub struct Mailers {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// `timeout mail`, default 10 s.
+    /// `timeout mail`: time allowed for sending one message; defaults to 10 s.
     pub timeout: Option<Duration>,
-    /// `mailer` lines: name, address, place.
+    /// `mailer` lines, as (name, address, location).
     pub servers: Vec<(String, Address, Place)>,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
 }
 
 /// `email-alert` lines of a proxy.
 #[derive(Clone, Debug, Default)]
 pub struct EmailAlert {
-    /// `mailers`, with its place.
+    /// Name of the `mailers` section and the location of the line that references it.
     pub mailers: Option<(String, Place)>,
-    /// `from`.
+    /// Sender address.
     pub from: Option<String>,
-    /// `to`.
+    /// Recipient address.
     pub to: Option<String>,
-    /// `myhostname`; default the host's.
+    /// `myhostname`: host name announced to the mailer; defaults to the system's.
     pub myhostname: Option<String>,
-    /// `level`, 0 (emerg) to 7 (debug); default alert.
+    /// Least severe log level that triggers an email, from 0 (emerg) to 7 (debug); defaults to
+    /// alert.
     pub level: Option<u8>,
 }

@@ -1,90 +1,95 @@
-//! `cluster` sections: nodes that elect a leader, and the addresses that it holds.
+//! The `cluster` section: the nodes that elect a leader, and the VIPs that they manage.
 
 use super::Place;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-/// A `cluster` section. Exists only in lb.
+/// A `cluster` section. This is an lb extension.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cluster {
-    /// The name.
+    /// Name of the cluster.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `node` lines, in order. Each has a vote.
+    /// `node` lines, in order. Every node is a Raft voter.
     pub nodes: Vec<Node>,
-    /// `virtual-ip` lines, in order. Which of them one node holds together, [`Self::groups`] tells.
+    /// `virtual-ip` lines, in order. [`Self::groups`] groups the VIPs that share a holder.
     pub addresses: Vec<VirtualAddress>,
-    /// `spread`: addresses may have different holders.
+    /// `spread`: allow different nodes to hold different VIPs.
     pub spread: bool,
-    /// `data-dir`: the folder of the replicated log. Empty only after an error.
+    /// `data-dir`: directory of the Raft log. Empty only if the section has errors.
     pub data_dir: String,
-    /// `bind`: where this node listens for the others; none for its own `node` address.
+    /// `bind`: listen address for cluster traffic; defaults to this node's `node` address.
     pub bind: Option<SocketAddr>,
-    /// How nodes know each other; none where the file leaves it to what lies in the data-dir.
+    /// Method by which nodes authenticate each other. If `None`, credentials are taken from
+    /// `data-dir`.
     pub trust: Option<Trust>,
-    /// `election-timeout`: the shortest and the longest wait for a leader before a node stands for election.
+    /// `election-timeout`: minimum and maximum time without a leader before a node starts an
+    /// election.
     pub election: (Duration, Duration),
-    /// `heartbeat`: how often a leader tells that it is there.
+    /// `heartbeat`: interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// `guard`: what stops this node from answering for an address that it lost.
+    /// `guard`: mechanism that stops this node from serving a VIP it has lost.
     pub guard: Guard,
-    /// `prefer`: nodes that take the addresses back when they are fit, the first before the second.
+    /// `prefer`: nodes that take the VIPs back when they are healthy, highest priority first.
     pub preferred: Vec<String>,
-    /// `notify`: what is run when an address moves.
+    /// `notify`: command run when a VIP moves.
     pub notify: Option<Notify>,
-    /// `track-script`: commands that say whether this node may hold the addresses.
+    /// `track-script`: commands that must succeed for this node to hold the VIPs.
     pub scripts: Vec<TrackedScript>,
-    /// `track-interface`: interfaces without which it may not.
+    /// `track-interface`: interfaces that must be up for this node to hold the VIPs.
     pub interfaces: Vec<String>,
-    /// `shared-health`: what one node finds of a server's health counts for all.
+    /// `shared-health`: share health check results between the nodes.
     pub shared_health: bool,
-    /// `shared-config`: other nodes may replace this node's file of configuration.
+    /// `shared-config`: allow other nodes to replace this node's configuration file.
     pub shared_config: bool,
 }
 
 /// A member of a [`Cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Node {
-    /// The name: `-L` of its process, or its host name.
+    /// Node name, which must match the process's `-L` argument or its host name.
     pub name: String,
-    /// Where the other nodes reach it.
+    /// Address at which the other nodes connect to this one.
     pub address: SocketAddr,
-    /// The node votes, and does nothing else: no proxy, no probes, never an address.
+    /// Whether the node only votes: it runs no proxies or health checks and never holds a VIP.
     pub witness: bool,
-    /// Where.
+    /// Location of the `node` line.
     pub place: Place,
 }
 
-/// An address that one of the nodes holds.
+/// A virtual IP address (VIP), held by one node at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VirtualAddress {
-    /// The address.
+    /// The virtual IP address.
     pub ip: IpAddr,
-    /// The length of its network's prefix; the whole address where the line has none.
+    /// Network prefix length; defaults to the full address length (32 or 128).
     pub prefix: u8,
-    /// How it is held.
+    /// Method by which the holder takes over the VIP.
     pub holding: Holding,
-    /// `with`: the address that always has the same holder.
+    /// `with`: another VIP that always has the same holder as this one.
     pub with: Option<IpAddr>,
-    /// `prefer`: nodes that should rather hold this address, the best one first.
+    /// `prefer`: preferred holders of this VIP, highest priority first.
     pub preferred: Vec<String>,
-    /// Where.
+    /// Location of the `virtual-ip` line.
     pub place: Place,
 }
 
-/// Addresses that one node holds together.
+/// VIPs that are always held by the same node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AddressGroup<'a> {
-    /// The addresses, in the order of their lines.
+    /// VIPs of the group, in configuration order.
     pub addresses: Vec<&'a VirtualAddress>,
-    /// Nodes that should rather hold them, the best one first.
+    /// Preferred holders of the group, highest priority first.
     pub preferred: Vec<String>,
 }
 
 impl Cluster {
-    /// The groups that addresses are held in, in the order of their first lines. Without `spread` there is one. With it each group has a
-    /// node of its own that should rather hold it, where no line says which, as far as there are nodes.
+    /// Returns the groups of VIPs that share a holder, in configuration order.
+    ///
+    /// Without `spread`, all VIPs form one group. With `spread`, groups that have no `prefer`
+    /// setting are assigned preferred nodes in rotation, so that they are distributed over the
+    /// nodes.
     pub fn groups(&self) -> Vec<AddressGroup<'_>> {
         if !self.spread {
             let all = AddressGroup {
@@ -112,59 +117,61 @@ impl Cluster {
     }
 }
 
-/// How a [`VirtualAddress`] is held.
+/// Method by which a node takes over a [`VirtualAddress`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Holding {
-    /// `interface NAME`: it is put on the interface, guarded and announced there.
+    /// `interface NAME`: add the VIP to the interface, guard it and announce it there.
     Interface(String),
-    /// `bind-only`: by listening on it, touching no interface.
+    /// `bind-only`: only listen on the VIP, without configuring any interface.
     BindOnly,
 }
 
-/// How nodes know each other.
+/// Method by which cluster nodes authenticate each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trust {
-    /// `crt FILE ca-file FILE`: mutual TLS, the node's name in the certificate.
+    /// `crt FILE ca-file FILE`: mutual TLS with certificates that contain the node name.
     Certificate {
-        /// File of this node's certificate and key.
+        /// Path of this node's certificate and private key.
         crt: String,
-        /// File of the authorities of the nodes' certificates.
+        /// Path of the CA certificates used to verify other nodes.
         ca_file: String,
     },
     /// `secret-file FILE`: a secret that all nodes share.
     Secret(String),
 }
 
-/// What stops a node from answering for an address that it lost.
+/// Mechanism that stops a node from serving a VIP it has lost.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Guard {
-    /// The kernel drops all that comes from and goes to an address whose lease is over; without it lb holds nothing.
+    /// An nftables rule drops all packets to and from a VIP whose lease has expired. If the rule
+    /// cannot be installed, the node holds no VIP.
     #[default]
     Kernel,
-    /// The lifetime of the address alone, where the kernel has no better: up to 0.6 s late.
+    /// Only the address lifetime removes the VIP, up to 0.6 s late. For kernels that do not support
+    /// the nftables guard.
     Weak,
 }
 
-/// A command that says whether a node may hold the addresses.
+/// A `track-script` command, whose result determines whether a node may hold the VIPs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrackedScript {
-    /// The program and its arguments.
+    /// Executable and its arguments.
     pub words: Vec<String>,
-    /// How often it is run.
+    /// Interval between runs.
     pub interval: Duration,
-    /// How long one run may take before it counts as failed.
+    /// Time after which a run counts as failed.
     pub timeout: Duration,
-    /// So many runs that succeed in a row end a failure.
+    /// Consecutive successes needed to become healthy.
     pub rise: u32,
-    /// So many that fail begin one.
+    /// Consecutive failures needed to become unhealthy.
     pub fall: u32,
 }
 
-/// A command that is told about moves of addresses.
+/// A `notify` command, which is run when a VIP moves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notify {
-    /// The program.
+    /// Path of the executable.
     pub command: String,
-    /// How long one run may take before it is killed.
+    /// Time after which the command is killed.
     pub timeout: Duration,
 }

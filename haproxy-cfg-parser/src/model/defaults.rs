@@ -1,16 +1,16 @@
-//! Named `defaults` sections, for backends that are made of them while the program runs.
+//! Named `defaults` sections, retained as templates for backends created at run time.
 
 use super::{Place, Proxy};
 
 /// A named `defaults` section (manual 4).
 #[derive(Clone, Debug)]
 pub struct NamedDefaults {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// What it says.
+    /// Settings of the section, stored as a proxy.
     pub(crate) base: Box<Proxy>,
-    /// Frontends start from it.
+    /// Whether any frontend inherits from this section.
     pub(crate) frontend: bool,
 }

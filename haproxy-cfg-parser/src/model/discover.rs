@@ -1,66 +1,67 @@
-//! `discover` lines, which only lb has.
+//! Service discovery with `discover` lines, an lb extension.
 
 use super::Place;
 
-/// A directory whose entries are servers of a backend.
+/// A `discover` line, which populates a backend with servers from an external source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Discover {
-    /// Where the line is.
+    /// Location of the `discover` line.
     pub place: Place,
-    /// The source that knows the servers.
+    /// Source of the server list.
     pub directory: Directory,
-    /// Most servers that are taken from it.
+    /// Maximum number of servers taken from the source.
     pub max: usize,
-    /// The words that a `server` line would have behind the address, for each server.
+    /// Options applied to each discovered server, as they would follow the address on a `server`
+    /// line.
     pub words: Vec<String>,
 }
 
-/// The source that knows the servers.
+/// A service discovery source.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Directory {
-    /// A file with a line for each.
+    /// Path of a file that lists one server per line.
     File(String),
-    /// Consul's health of a service.
+    /// Consul's health API for a service.
     Consul {
-        /// Where its HTTP interface is: `http://127.0.0.1:8500`.
+        /// Base URL of Consul's HTTP API, e.g. `http://127.0.0.1:8500`.
         url: String,
-        /// The service.
+        /// Name of the Consul service.
         service: String,
-        /// The token, sent in `X-Consul-Token`.
+        /// ACL token, sent in `X-Consul-Token`.
         token: Option<String>,
     },
-    /// Docker's containers.
+    /// Docker containers selected by label.
     Docker(Docker),
-    /// Kubernetes' endpoints of a service.
+    /// Endpoints of a Kubernetes service.
     Kubernetes(Kubernetes),
 }
 
-/// `discover docker`.
+/// Settings of `discover docker`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Docker {
-    /// The path of its socket.
+    /// Path of the Docker API socket.
     pub socket: String,
-    /// A label that the containers have: `NAME` or `NAME=VALUE`.
+    /// Label that selects the containers: `NAME` or `NAME=VALUE`.
     pub label: String,
-    /// On which port they listen.
+    /// Port on which the containers listen.
     pub port: u16,
-    /// The network on which they are reached; none: any.
+    /// Docker network whose container addresses are used; `None` accepts any network.
     pub network: Option<String>,
 }
 
-/// `discover kubernetes`.
+/// Settings of `discover kubernetes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kubernetes {
-    /// Where its API is.
+    /// URL of the Kubernetes API server.
     pub url: String,
-    /// The service's namespace.
+    /// Namespace of the service.
     pub namespace: String,
-    /// The service.
+    /// Name of the service.
     pub service: String,
-    /// The port's name; none: the first.
+    /// Name of the service port; `None` selects the first port.
     pub port: Option<String>,
-    /// A file with the token that proves who asks.
+    /// Path of the bearer token used to authenticate to the API server.
     pub token_file: Option<String>,
-    /// A file with the authority of its certificate; none: those of the system.
+    /// Path of the CA certificates that verify the API server; `None` uses the system trust store.
     pub ca_file: Option<String>,
 }

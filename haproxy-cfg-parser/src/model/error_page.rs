@@ -2,36 +2,36 @@
 
 use super::{ActionArg, Place};
 
-/// Where error pages of a proxy come from.
+/// A directive that defines error pages for a proxy.
 #[derive(Clone, Debug)]
 pub enum ErrorPage {
-    /// `errorfile CODE FILE`.
+    /// `errorfile CODE FILE`: a response read from a file.
     File(ErrorFile),
-    /// `errorloc`, `errorloc302`, `errorloc303`.
+    /// `errorloc`, `errorloc302` or `errorloc303`: a redirect.
     Location {
-        /// The status that it replaces.
+        /// Error status that triggers the redirect.
         status: u16,
-        /// The status of the redirection.
+        /// Status code of the redirect response.
         code: u16,
-        /// Where it leads.
+        /// Target URL of the redirect.
         url: String,
     },
-    /// `http-error status CODE ...` with an answer of its own.
+    /// `http-error status CODE ...`: a response defined inline.
     Reply {
-        /// The status.
+        /// Error status that this response is used for.
         status: u16,
-        /// As those of `http-request return`.
+        /// Arguments, in the same form as for `http-request return`.
         args: Vec<ActionArg>,
-        /// Where.
+        /// Location of the `http-error` line.
         place: Place,
     },
-    /// `errorfiles NAME [CODE]*`: pages of an `http-errors` section.
+    /// `errorfiles NAME [CODE]*`: pages imported from an `http-errors` section.
     Section {
-        /// The section.
+        /// Name of the `http-errors` section.
         name: String,
-        /// Only these; empty: all that it has.
+        /// Status codes to import; empty imports all.
         statuses: Vec<u16>,
-        /// Where.
+        /// Location of the `errorfiles` line.
         place: Place,
     },
 }
@@ -39,23 +39,23 @@ pub enum ErrorPage {
 /// An `http-errors` section (manual 3.8).
 #[derive(Clone, Debug)]
 pub struct HttpErrors {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// The files; the last one for a status counts.
+    /// `errorfile` lines. If several have the same status, the last one wins.
     pub files: Vec<ErrorFile>,
 }
 
-/// `errorfile`.
+/// An `errorfile` line and the content of its file.
 #[derive(Clone, Debug)]
 pub struct ErrorFile {
-    /// The status it replaces.
+    /// Error status that this file is used for.
     pub status: u16,
-    /// The file's name.
+    /// Path of the file.
     pub path: String,
-    /// The bytes.
+    /// Content of the file: a complete HTTP response.
     pub content: Vec<u8>,
-    /// Where.
+    /// Location of the `errorfile` line.
     pub place: Place,
 }

@@ -1,26 +1,27 @@
-//! Sample expressions, ACLs, conditions and log formats, as trees.
+//! Syntax trees of sample expressions, ACLs, conditions and log formats.
 
 use super::Place;
 
 /// A sample expression: `fetch(args),converter(args),...` (manual 7.2, 7.3).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expr {
-    /// The fetch.
+    /// Sample fetch that produces the initial value.
     pub fetch: Call,
-    /// The converters, in order.
+    /// Converters applied to the sample, in order.
     pub converters: Vec<Call>,
-    /// The text as written.
+    /// Source text of the expression.
     pub text: String,
-    /// Where it stands.
+    /// Location of the line that contains the expression.
     pub place: Place,
 }
 
-/// A named call with arguments.
+/// A call to a sample fetch or converter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Call {
-    /// Canonical name from the table (aliases resolved, e.g. `hdr` in a request rule stays `hdr`).
+    /// Canonical name from the fetch or converter table. Direction-dependent names are not
+    /// rewritten: `hdr` in a request rule stays `hdr`.
     pub name: &'static str,
-    /// The arguments, typed by the signature; trailing optional ones may be missing.
+    /// Arguments, typed according to the signature. Trailing optional arguments may be omitted.
     pub args: Vec<Arg>,
 }
 
@@ -43,43 +44,44 @@ pub enum Arg {
     Var(VarName),
     /// A regular expression and whether it ignores case.
     Regex(String, bool),
-    /// An empty place before a later argument.
+    /// An omitted argument that is followed by another one.
     Absent,
 }
 
 /// A variable's scope and name (manual 2.8 "Variables").
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct VarName {
-    /// The scope.
+    /// Scope, which determines the variable's lifetime.
     pub scope: Scope,
-    /// The name without its scope.
+    /// Variable name without the scope prefix.
     pub name: String,
 }
 
-/// How long a variable lives.
+/// Scope of a variable, which determines its lifetime.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Scope {
-    /// The process.
+    /// `proc`: shared by the whole process.
     Proc,
-    /// The client's connection.
+    /// `sess`: lives as long as the client connection.
     Sess,
-    /// The request and its response.
+    /// `txn`: lives for one request and its response.
     Txn,
-    /// The request.
+    /// `req`: lives during request processing.
     Req,
-    /// The response.
+    /// `res`: lives during response processing.
     Res,
-    /// A health check.
+    /// `check`: lives during one health check.
     Check,
-    /// The parent stream, for requests that the proxy makes itself (`psess`, `ptxn`, `preq`, `pres`). Clients' requests have none.
+    /// `psess`, `ptxn`, `preq` or `pres`: belongs to the parent stream of an internally generated
+    /// request. Client requests have no parent stream.
     Parent,
 }
 
 impl VarName {
-    /// Reads `scope.name`.
+    /// Parses a variable name of the form `scope.name`.
     ///
     /// # Errors
-    /// The text is no variable's name: why, in HAProxy's words.
+    /// Returns HAProxy's error message if the name is invalid.
     pub fn parse(text: &str) -> Result<Self, String> {
         if text.is_empty() {
             return Err("Empty variable name cannot be accepted".into());
@@ -112,70 +114,73 @@ impl VarName {
 /// A condition after `if` or `unless` (manual 7.2 "Using ACLs to form conditions").
 #[derive(Clone, Debug)]
 pub struct Condition {
-    /// True for `unless`.
+    /// True for `unless`, false for `if`.
     pub unless: bool,
-    /// Alternatives (`or`, `||`), each a list of terms that must all hold.
+    /// Alternatives separated by `or` or `||`. Each is a list of terms that must all match.
     pub any_of: Vec<Vec<Term>>,
-    /// The text after `if` or `unless`.
+    /// Source text after `if` or `unless`.
     pub text: String,
-    /// Where it stands.
+    /// Location of the line that contains the condition.
     pub place: Place,
 }
 
 /// A term of a [`Condition`].
 #[derive(Clone, Debug)]
 pub struct Term {
-    /// Preceded by `!`.
+    /// Whether the term is negated with `!`.
     pub negated: bool,
-    /// What is tested.
+    /// ACL to evaluate.
     pub test: Test,
 }
 
-/// A named ACL, one of the predefined ones, or an anonymous `{ ... }`.
+/// An ACL used in a condition: named, predefined or anonymous.
 #[derive(Clone, Debug)]
 pub enum Test {
-    /// An ACL by name: the section's own, else a predefined one (`TRUE`, `METH_GET`, ...).
+    /// Name of an ACL declared in the section or, failing that, of a predefined ACL (`TRUE`,
+    /// `METH_GET`, ...).
     Named(String),
-    /// `{ fetch flags patterns }`.
+    /// An anonymous ACL: `{ fetch flags patterns }`.
     Anonymous(AclTest),
 }
 
 /// An `acl` line.
 #[derive(Clone, Debug)]
 pub struct Acl {
-    /// The name; several lines of one name are alternatives.
+    /// Name of the ACL. Lines with the same name are combined with a logical OR.
     pub name: String,
-    /// What it tests.
+    /// Sample expression, flags and patterns.
     pub test: AclTest,
 }
 
-/// What an ACL tests: a sample against patterns.
+/// The test of an ACL, which matches a sample against patterns.
 #[derive(Clone, Debug)]
 pub struct AclTest {
-    /// The sample. ACL keywords such as `path_beg` are already split into fetch `path` and matcher `beg`.
+    /// Sample to match. ACL keywords such as `path_beg` are already split into the fetch `path` and
+    /// the match method `beg`.
     pub expr: Expr,
-    /// The matcher (`-m beg`, or implied by the keyword); none: the fetch's own type decides.
+    /// Match method, from `-m` or implied by the keyword. If `None`, the sample's type selects the
+    /// method.
     pub matcher: Option<&'static str>,
-    /// `-i`.
+    /// `-i`: match case-insensitively.
     pub ignore_case: bool,
-    /// `-n`: forbid DNS look-ups.
+    /// `-n`: forbid DNS lookups.
     pub no_resolve: bool,
-    /// `-f` files: their names and their content's lines (comments and blank lines dropped).
+    /// `-f` pattern files, as (file name, patterns). Comments and blank lines are removed.
     pub files: Vec<(String, Vec<String>)>,
-    /// `-M`: files are maps, only keys matter.
+    /// `-M`: the files are maps, whose keys are the patterns.
     pub map: bool,
-    /// `-u`: an id.
+    /// `-u`: unique ID of the ACL.
     pub id: Option<u32>,
-    /// Patterns as written.
+    /// Inline patterns, unparsed.
     pub patterns: Vec<String>,
 }
 
 /// A log-format string (manual 8.2.6).
 #[derive(Clone, Debug, Default)]
 pub struct LogFormat {
-    /// The parts in order; literals have `%%` and escapes undone.
+    /// Parts in order. Literal text is already unescaped, including `%%`.
     pub parts: Vec<FormatPart>,
-    /// The text as written.
+    /// Source text of the format.
     pub text: String,
 }
 
@@ -184,41 +189,41 @@ pub struct LogFormat {
 pub enum FormatPart {
     /// Literal text.
     Text(String),
-    /// `%ci`, `%{+Q}o`: an alias with its flags.
+    /// An alias with its flags, e.g. `%ci` or `%{+Q}o`.
     Alias {
-        /// The alias without `%`, e.g. `ci`.
+        /// Name of the alias without `%`, e.g. `ci`.
         name: String,
-        /// Flags in effect for it.
+        /// Flags in effect for this item.
         flags: FormatFlags,
-        /// Argument text inside braces other than flags.
+        /// Custom name from `%(name)`, or else the arguments in braces that are not flags.
         arg: Option<String>,
     },
-    /// `%[expr]`.
+    /// A sample expression: `%[expr]`.
     Expr {
-        /// The expression.
+        /// Expression inside the brackets.
         expr: Expr,
-        /// Flags in effect for it.
+        /// Flags in effect for this item.
         flags: FormatFlags,
     },
 }
 
-/// Flags of a log-format item (`%{+Q,+X,+E}`), those set for the whole string by `%{..}o` included.
+/// Flags of a log-format item (`%{+Q,+X,+E}`), including those inherited from a preceding `%{..}o`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FormatFlags {
-    /// `+Q`: quote.
+    /// `+Q`: quote strings.
     pub quote: bool,
-    /// `+X`: hexadecimal.
+    /// `+X`: use hexadecimal notation.
     pub hex: bool,
-    /// `+E`: escape.
+    /// `+E`: escape `"`, `\` and `]`, as RFC 5424 requires.
     pub escape: bool,
     /// `+M`: mandatory output (`-` where empty).
     pub mandatory: bool,
-    /// `+json`.
+    /// `+json`: encode as JSON.
     pub json: bool,
-    /// `+utf8`: JSON keeps valid UTF-8.
+    /// `+utf8`: leave valid UTF-8 unescaped in JSON.
     pub utf8: bool,
-    /// `+cbor`.
+    /// `+cbor`: encode as CBOR.
     pub cbor: bool,
-    /// `+bin`.
+    /// `+bin`: preserve binary data.
     pub bin: bool,
 }

@@ -3,105 +3,106 @@
 use super::{Address, Place, StatsSocket, StatusCodes};
 use std::time::Duration;
 
-/// What the `global` sections say. `None` is "not set".
+/// Settings of the `global` sections. `None` means that a setting is absent.
 #[derive(Clone, Debug, Default)]
 pub struct Global {
-    /// `daemon`.
+    /// `daemon`: run in the background.
     pub daemon: bool,
-    /// `master-worker` and its `no-exit-on-failure`.
+    /// Options of `master-worker`, if that mode is enabled.
     pub master_worker: Option<MasterWorker>,
-    /// `user`.
+    /// `user`: name of the user to run as.
     pub user: Option<String>,
-    /// `group`.
+    /// `group`: name of the group to run as.
     pub group: Option<String>,
-    /// `uid`.
+    /// `uid`: user ID to run as.
     pub uid: Option<u32>,
-    /// `gid`.
+    /// `gid`: group ID to run as.
     pub gid: Option<u32>,
-    /// `chroot`.
+    /// `chroot`: directory that becomes the root directory after start-up.
     pub chroot: Option<String>,
-    /// `pidfile`.
+    /// `pidfile`: path of the PID file.
     pub pidfile: Option<String>,
-    /// `ulimit-n`.
+    /// `ulimit-n`: maximum number of file descriptors.
     pub ulimit_n: Option<u64>,
-    /// `fd-hard-limit`.
+    /// `fd-hard-limit`: upper bound on the automatically computed file descriptor limit.
     pub fd_hard_limit: Option<u64>,
-    /// `h1-case-adjust`: header names as they are wanted.
+    /// `h1-case-adjust`: header names in the letter case in which they are sent.
     pub header_cases: Vec<String>,
-    /// `h1-case-adjust-file`, and where it is named.
+    /// Path of `h1-case-adjust-file` and the location of that line.
     pub header_case_file: Option<(String, Place)>,
-    /// `http-err-codes`, `http-fail-codes`.
+    /// Status codes counted as errors and failures: `http-err-codes` and `http-fail-codes`.
     pub status_codes: StatusCodes,
-    /// `maxconn`.
+    /// `maxconn`: maximum number of concurrent connections in the process.
     pub maxconn: Option<u64>,
-    /// `nbthread`.
+    /// `nbthread`: number of worker threads.
     pub nbthread: Option<u32>,
-    /// `cpu-map` lines.
+    /// `cpu-map` lines, which pin threads to CPUs.
     pub cpu_map: Vec<CpuMap>,
-    /// `node`.
+    /// `node`: name of this node, shown in statistics.
     pub node: Option<String>,
-    /// `description`.
+    /// `description`: text shown on the statistics page.
     pub description: Option<String>,
-    /// `localpeer`.
+    /// `localpeer`: name of this process in `peers` sections.
     pub localpeer: Option<String>,
-    /// `log` lines.
+    /// Log targets, which proxies reference with `log global`.
     pub logs: Vec<LogTarget>,
-    /// `log-tag`.
+    /// `log-tag`: tag in the syslog header.
     pub log_tag: Option<String>,
-    /// `log-send-hostname`: inner none uses the system's name.
+    /// `log-send-hostname`. `Some(None)` uses the system's host name.
     pub log_send_hostname: Option<Option<String>>,
-    /// `hard-stop-after`.
+    /// `hard-stop-after`: maximum duration of a soft stop.
     pub hard_stop_after: Option<Duration>,
-    /// `grace`.
+    /// `grace`: delay between the soft-stop signal and the stop itself.
     pub grace: Option<Duration>,
-    /// `server-state-base`.
+    /// `server-state-base`: directory of the server state files.
     pub server_state_base: Option<String>,
-    /// `server-state-file`.
+    /// `server-state-file`: file from which server states are loaded.
     pub server_state_file: Option<String>,
-    /// `stats-file`.
+    /// `stats-file`: file from which counters are preloaded.
     pub stats_file: Option<String>,
     /// `stats socket` lines.
     pub stats_sockets: Vec<StatsSocket>,
-    /// `stats timeout`.
+    /// `stats timeout`: inactivity timeout of stats socket connections.
     pub stats_timeout: Option<Duration>,
-    /// `stats maxconn`.
+    /// `stats maxconn`: maximum number of stats socket connections.
     pub stats_maxconn: Option<u32>,
-    /// `quiet`.
+    /// `quiet`: suppress start-up messages.
     pub quiet: bool,
-    /// `nosplice`.
+    /// `nosplice`: disable kernel TCP splicing.
     pub nosplice: bool,
-    /// `zero-warning`.
+    /// `zero-warning`: treat warnings as fatal.
     pub zero_warning: bool,
-    /// `spread-checks`, in percent.
+    /// `spread-checks`: random variation of health check intervals, in percent.
     pub spread_checks: Option<u32>,
-    /// `max-spread-checks`.
+    /// `max-spread-checks`: maximum delay between the first and last initial health check.
     pub max_spread_checks: Option<Duration>,
-    /// `external-check`, with true for `preserve-env`.
+    /// `external-check`, if enabled. The value is true for `preserve-env`.
     pub external_check: Option<bool>,
-    /// `insecure-fork-wanted`.
+    /// `insecure-fork-wanted`: allow creating processes after start-up.
     pub insecure_fork: bool,
-    /// `maxconnrate`, `maxsessrate`, `maxsslrate`, `maxsslconn`, `maxpipes`.
+    /// Process-wide limits: `maxconnrate`, `maxsessrate`, `maxsslrate`, `maxsslconn` and
+    /// `maxpipes`.
     pub limits: RateLimits,
-    /// Numbers of `tune.h2.*` lines.
+    /// Numeric `tune.h2.*` settings, as (keyword, value).
     pub http2: Vec<(String, i64)>,
-    /// `tune.*` values that change what lb does.
+    /// `tune.*` settings that affect lb's behaviour.
     pub tune: Tune,
-    /// `set-var` and `set-var-fmt` lines of the process scope.
+    /// `set-var` and `set-var-fmt` lines, which set process-wide variables.
     pub set_vars: Vec<super::Rule>,
-    /// `insecure-fork-wanted`, `strict-limits` and the like are kept as uses only.
+    /// `strict-limits`: whether failing to raise a resource limit is fatal.
     pub strict_limits: Option<bool>,
-    /// Settings of TLS and its files (`ssl-*`, `ca-base`, `crt-base`, `key-base`), as written: name and arguments.
+    /// TLS settings (`ssl-*`, `ca-base`, `crt-base`, `key-base`), as (keyword, unparsed arguments).
     pub tls: Vec<(String, Vec<String>)>,
-    /// Where the first `global` section starts.
+    /// Location of the first `global` section.
     pub place: Option<Place>,
-    /// `httpclient.*`.
+    /// `httpclient.*` settings.
     #[doc(hidden)]
     pub http_client: HttpClient,
-    /// The words of `dns-accept-family`.
+    /// Address families listed by `dns-accept-family`.
     #[doc(hidden)]
     pub dns_families: Vec<String>,
-    /// From which line on `default-path` selects which directory. Every file after the first
-    /// `default-path` line has an entry for its start.
+    /// Directories selected by `default-path`, each with the line from which it applies. Every file
+    /// after the first `default-path` line has an entry for its start.
     #[doc(hidden)]
     pub default_paths: Vec<(Place, std::path::PathBuf)>,
     /// The options of `unix-bind`, as pairs of name and value.
@@ -110,7 +111,7 @@ pub struct Global {
 }
 
 impl Global {
-    /// Returns the directory in which relative file names of the line at `place` start.
+    /// Returns the base directory for relative paths on the line at `place`.
     #[doc(hidden)]
     pub fn default_directory(&self, place: &Place) -> &std::path::Path {
         let entry =
@@ -132,67 +133,67 @@ pub struct HttpClient {
     pub connect_timeout: Option<Duration>,
 }
 
-/// `master-worker`.
+/// Options of the `master-worker` directive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MasterWorker {
-    /// `no-exit-on-failure`.
+    /// `no-exit-on-failure`: keep running if a worker fails.
     pub no_exit_on_failure: bool,
 }
 
-/// A `cpu-map` line: threads `first..=last` (from 1) run on `cpus`; with `auto`, one each in order.
+/// A `cpu-map` line, which pins threads `first..=last` (numbered from 1) to `cpus`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CpuMap {
-    /// `auto:` prefix.
+    /// `auto:` prefix: pin each thread to one CPU, in order, instead of to the whole set.
     pub auto: bool,
-    /// First thread, from 1.
+    /// First thread of the range, numbered from 1.
     pub first: u32,
-    /// Last thread.
+    /// Last thread of the range, inclusive.
     pub last: u32,
     /// CPU numbers in the order given.
     pub cpus: Vec<u32>,
-    /// Where.
+    /// Location of the `cpu-map` line.
     pub place: Place,
 }
 
-/// Process-wide rate limits, per second.
+/// Process-wide rate and resource limits.
 #[derive(Clone, Debug, Default)]
 pub struct RateLimits {
-    /// `maxconnrate`.
+    /// `maxconnrate`: maximum new connections per second.
     pub connections: Option<u64>,
-    /// `maxsessrate`.
+    /// `maxsessrate`: maximum new sessions per second.
     pub sessions: Option<u64>,
-    /// `maxsslrate`.
+    /// `maxsslrate`: maximum new TLS sessions per second.
     pub tls: Option<u64>,
-    /// `maxsslconn`.
+    /// `maxsslconn`: maximum concurrent TLS connections.
     pub tls_connections: Option<u64>,
-    /// `maxpipes`.
+    /// `maxpipes`: maximum number of pipes for splicing.
     pub pipes: Option<u64>,
 }
 
-/// `tune.*` values that change what lb does. Sizes in bytes.
+/// `tune.*` settings that affect lb's behaviour. Sizes are in bytes.
 #[derive(Clone, Debug, Default)]
 pub struct Tune {
-    /// `tune.bufsize`.
+    /// `tune.bufsize`: size of an I/O buffer.
     pub bufsize: Option<usize>,
-    /// `tune.maxrewrite`.
+    /// `tune.maxrewrite`: buffer space reserved for header rewriting.
     pub maxrewrite: Option<usize>,
-    /// `tune.http.maxhdr`.
+    /// `tune.http.maxhdr`: maximum number of headers in a message.
     pub http_maxhdr: Option<usize>,
-    /// `tune.http.logurilen`.
+    /// `tune.http.logurilen`: maximum length of a logged URI.
     pub http_logurilen: Option<usize>,
-    /// `tune.http.cookielen`.
+    /// `tune.http.cookielen`: maximum length of a captured cookie.
     pub http_cookielen: Option<usize>,
-    /// `tune.maxaccept`.
+    /// `tune.maxaccept`: maximum number of connections accepted in one batch.
     pub maxaccept: Option<i64>,
-    /// `tune.listener.default-shards`.
+    /// `tune.listener.default-shards`: default for the `shards` option of `bind` lines.
     pub default_shards: Option<String>,
-    /// `tune.rcvbuf.client`, `.server`, `tune.sndbuf.client`, `.server`.
+    /// `tune.rcvbuf.client`: kernel receive buffer size of client sockets.
     pub rcvbuf_client: Option<usize>,
-    /// See `rcvbuf_client`.
+    /// `tune.rcvbuf.server`: kernel receive buffer size of server sockets.
     pub rcvbuf_server: Option<usize>,
-    /// See `rcvbuf_client`.
+    /// `tune.sndbuf.client`: kernel send buffer size of client sockets.
     pub sndbuf_client: Option<usize>,
-    /// See `rcvbuf_client`.
+    /// `tune.sndbuf.server`: kernel send buffer size of server sockets.
     pub sndbuf_server: Option<usize>,
     /// `tune.idletimer`, in milliseconds.
     pub idletimer: Option<u64>,
@@ -201,43 +202,43 @@ pub struct Tune {
 /// A `log` line (manual 4.2 "log").
 #[derive(Clone, Debug)]
 pub struct LogTarget {
-    /// Where to. None: `log global`.
+    /// Destination address; `None` for `log global`.
     pub address: Option<Address>,
-    /// `len`, in bytes.
+    /// `len`: maximum message length, in bytes.
     pub max_len: Option<usize>,
-    /// `format`.
+    /// `format`: header format of the messages.
     pub format: Option<LogFraming>,
-    /// `sample`: index ranges (from 1) and the size they repeat over.
+    /// `sample`: ranges of message indices to send (starting at 1), and the sample size.
     pub sample: Option<(Vec<(u32, u32)>, u32)>,
-    /// `profile`: the `log-profile` section that says what is logged.
+    /// `profile`: name of the `log-profile` section that overrides the log format.
     pub profile: Option<String>,
-    /// The facility's number.
+    /// Syslog facility code.
     pub facility: u8,
-    /// The highest level (0 emerg .. 7 debug) sent.
+    /// Least severe level that is sent, from 0 (emerg) to 7 (debug).
     pub level: u8,
     /// Messages more severe than this are sent at this level.
     pub min_level: u8,
-    /// Where.
+    /// Location of the `log` line.
     pub place: Place,
 }
 
-/// How a log message is framed (`format` of a `log` line).
+/// Header format of a log message (the `format` option of a `log` line).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogFraming {
-    /// `local`.
+    /// `local`: like RFC 3164, but without the host name.
     Local,
-    /// `rfc3164`.
+    /// `rfc3164`: BSD syslog format.
     Rfc3164,
-    /// `rfc5424`.
+    /// `rfc5424`: IETF syslog format.
     Rfc5424,
-    /// `priority`.
+    /// `priority`: only the facility and level, in angle brackets.
     Priority,
-    /// `short`.
+    /// `short`: only the level, in angle brackets.
     Short,
-    /// `timed`.
+    /// `timed`: the level and an ISO timestamp.
     Timed,
-    /// `iso`.
+    /// `iso`: only an ISO timestamp.
     Iso,
-    /// `raw`.
+    /// `raw`: no header.
     Raw,
 }

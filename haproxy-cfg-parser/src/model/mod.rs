@@ -1,6 +1,7 @@
-//! The typed configuration: what a file says, with defaults sections already applied.
+//! The typed configuration, with `defaults` sections already applied.
 //!
-//! Names (backends, ACLs, servers, userlists) are kept as written; the engine's `compile` resolves them.
+//! References to backends, ACLs, servers and userlists are stored by name; the engine's `compile`
+//! resolves them.
 
 mod balance;
 mod bind;
@@ -47,12 +48,13 @@ pub use uses::*;
 
 pub use crate::source::Place;
 
-/// Everything that a set of files says.
+/// The parsed content of a set of configuration files.
 #[derive(Clone, Debug, Default)]
 pub struct Config {
-    /// Sources with wrong lines, in order: the name, and how many findings there were at its end.
+    /// Files that contain errors, in order: the file name and the total number of diagnostics at
+    /// the end of that file.
     pub wrong_files: Vec<(Arc<str>, usize)>,
-    /// The `global` sections, merged.
+    /// Settings of all `global` sections, merged.
     pub global: Global,
     /// `frontend`, `backend` and `listen` sections in file order.
     pub proxies: Vec<Proxy>,
@@ -80,7 +82,7 @@ pub struct Config {
     pub acmes: Vec<Acme>,
     /// Lines of `traces` sections.
     pub traces: Vec<Trace>,
-    /// `resolvers` sections, and the built-in one for the system's name servers.
+    /// `resolvers` sections, including the built-in one that uses the system's name servers.
     pub resolvers: Vec<Resolvers>,
     /// `http-errors` sections.
     pub http_errors: Vec<HttpErrors>,
@@ -88,86 +90,87 @@ pub struct Config {
     pub mailers: Vec<Mailers>,
     /// The `cluster` section.
     pub cluster: Option<Cluster>,
-    /// The environment after the last `setenv`, `presetenv`, `unsetenv` and `resetenv`.
+    /// Environment variables after all `setenv`, `presetenv`, `unsetenv` and `resetenv` lines.
     pub environment: Vec<(String, String)>,
-    /// Every keyword that the files use, so that the engine can refuse what it does not act on.
+    /// Every keyword that the configuration uses, so that the engine can reject those it does not
+    /// implement.
     pub uses: Uses,
 }
 
 /// A `userlist` section (manual 3.4).
 #[derive(Clone, Debug)]
 pub struct Userlist {
-    /// The name.
+    /// Name of the userlist.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// The users.
+    /// Users declared by `user` lines.
     pub users: Vec<User>,
-    /// The groups: name and the users listed on the group's line.
+    /// Groups, as (group name, users listed on the `group` line).
     pub groups: Vec<(String, Vec<String>)>,
 }
 
 /// A user of a [`Userlist`].
 #[derive(Clone, Debug)]
 pub struct User {
-    /// The name.
+    /// Login name.
     pub name: String,
-    /// The password as written.
+    /// Password or password hash, as written in the configuration.
     pub password: String,
     /// True for `insecure-password`: the password is in clear text; false for `password`: a crypt(3) hash.
     pub insecure: bool,
-    /// Groups listed on the user's line.
+    /// Groups listed on the `user` line.
     pub groups: Vec<String>,
 }
 
-/// An address as the language writes it (manual 2.9 "Addresses").
+/// An address in HAProxy's syntax (manual 2.9 "Addresses").
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
-    /// `*`, `:port`, `ipv4@`, `ipv6@`, literal or empty host, with a port range (equal ends: one port; 0: none given).
+    /// An IP address or host name with a port range, e.g. `*:80`, `:80` or `ipv4@host:80-90`.
     Inet {
-        /// The host.
+        /// Host part of the address.
         host: Host,
-        /// First and last port.
+        /// First and last port of the range: equal for a single port, and 0 if no port is given.
         ports: (u16, u16),
-        /// The port carried a sign (`+1`, `-1`): an offset from the address that the client reached.
+        /// Signed port (`+1`, `-1`), which is an offset from the port that the client connected to.
         offset: Option<i32>,
     },
-    /// `/path`, `unix@path`.
+    /// A UNIX socket: `/path` or `unix@path`.
     Unix(String),
-    /// `abns@name` (manual 2.9), and `abnsz@name` with `true`.
+    /// An abstract namespace socket (manual 2.9): `abns@name`, or `abnsz@name` if the flag is true.
     Abstract(String, bool),
-    /// `fd@N`: an inherited descriptor.
+    /// `fd@N`: an inherited file descriptor.
     Fd(i32),
-    /// `sockpair@N`.
+    /// `sockpair@N`: an inherited socket pair over which connections are passed.
     Sockpair(i32),
-    /// `stderr`, `stdout` (log targets).
+    /// `stdout` or `stderr`, as a log target.
     Standard(StandardStream),
-    /// `ring@name` (log targets).
+    /// `ring@name`: a ring buffer, as a log target.
     Ring(String),
-    /// Any other prefix, e.g. `rhttp@`, `quic4@`: `(prefix, rest)`.
+    /// An address with any other prefix, e.g. `rhttp@` or `quic4@`, as `(prefix, rest)`.
     Other(String, String),
 }
 
-/// A host part.
+/// Host part of an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Host {
     /// All addresses of the default family (`*`, or nothing before the colon).
     Any,
-    /// All IPv4 addresses (`ipv4@*`, `0.0.0.0` stays an [`Host::Ip`]).
+    /// All IPv4 addresses (`ipv4@*`). `0.0.0.0` is parsed as [`Host::Ip`] instead.
     AnyV4,
-    /// All IPv6 addresses (`ipv6@*`, `[::]` stays an [`Host::Ip`]).
+    /// All IPv6 addresses (`ipv6@*`). `[::]` is parsed as [`Host::Ip`] instead.
     AnyV6,
-    /// A literal.
+    /// A literal IP address.
     Ip(IpAddr),
-    /// A name to resolve.
+    /// A host name to resolve.
     Name(String),
 }
 
-/// stdout or stderr.
+/// A standard output stream used as a log target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StandardStream {
-    /// File descriptor 1.
+    /// Standard output (file descriptor 1).
     Stdout,
-    /// File descriptor 2.
+    /// Standard error (file descriptor 2).
     Stderr,
 }

@@ -1,54 +1,54 @@
-//! `filter opentelemetry`: what its file says of traces.
+//! Tracing settings from the configuration file of `filter opentelemetry`.
 
 use super::{Acl, Condition, Expr, LogFormat, LogTarget, Place};
 use std::time::Duration;
 
-/// A `filter opentelemetry` line, and the part of its file that is for it.
+/// A `filter opentelemetry` line and the part of its configuration file that applies to it.
 #[derive(Clone, Debug)]
 pub struct Otel {
-    /// `id`, by which rules name the filter.
+    /// `id`: name by which rules reference the filter.
     pub id: String,
-    /// The line.
+    /// Location of the `filter` line.
     pub place: Place,
-    /// `config` of the instrumentation: a YAML file that says where spans go.
+    /// The instrumentation's `config`: a YAML file that configures how spans are exported.
     pub setup: OtelSetup,
-    /// `log` of the instrumentation.
+    /// Log targets of the instrumentation.
     pub logs: Vec<LogTarget>,
-    /// `option disabled`.
+    /// `option disabled`: start with the filter disabled.
     pub disabled: bool,
-    /// `option dontlog-normal`.
+    /// `option dontlog-normal`: log only errors.
     pub dontlog_normal: bool,
-    /// `option hard-errors`.
+    /// `option hard-errors`: stop tracing a stream after an error.
     pub hard_errors: bool,
-    /// `rate-limit`: of a hundred streams, how many are traced.
+    /// `rate-limit`: percentage of streams that are traced.
     pub rate_limit: f64,
     /// `acl` lines of the instrumentation.
     pub acls: Vec<Acl>,
-    /// The scopes that events run, in the order in which the instrumentation lists them.
+    /// Scopes triggered by events, in the order in which the instrumentation lists them.
     pub scopes: Vec<OtelScope>,
-    /// The groups that rules may run.
+    /// Scope groups that `otel-group` rules can run.
     pub groups: Vec<OtelGroup>,
-    /// What HAProxy knows and no trace is made of: what it is, and where.
+    /// Keywords that HAProxy accepts but that do not contribute to traces, with their locations.
     pub others: Vec<(OtelOther, Place)>,
 }
 
-/// A file that the parser has read.
+/// The YAML file that configures the OpenTelemetry exporter.
 #[derive(Clone, Debug, Default)]
 pub struct OtelSetup {
-    /// The name.
+    /// Path of the file.
     pub path: String,
-    /// The bytes.
+    /// Unparsed content of the file.
     pub content: Vec<u8>,
 }
 
-/// A word of the file that is about no trace.
+/// A keyword of the filter's configuration file that does not contribute to traces.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtelOther {
-    /// `debug-level`.
+    /// `debug-level`: debug output of the filter.
     DebugLevel,
-    /// `instrument`.
+    /// `instrument`: a metric.
     Instrument,
-    /// `log-record`.
+    /// `log-record`: an OpenTelemetry log record.
     LogRecord,
     /// `inject` or `extract` with `use-vars`.
     UseVars,
@@ -57,84 +57,84 @@ pub enum OtelOther {
 /// An `otel-group` section.
 #[derive(Clone, Debug)]
 pub struct OtelGroup {
-    /// The name.
+    /// Name of the group.
     pub name: String,
-    /// Its scopes, in order.
+    /// Scopes of the group, in order.
     pub scopes: Vec<OtelScope>,
 }
 
 /// An `otel-scope` section.
 #[derive(Clone, Debug)]
 pub struct OtelScope {
-    /// The name.
+    /// Name of the scope.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `otel-event`.
+    /// `otel-event`: event that triggers the scope.
     pub event: Option<OtelEvent>,
-    /// When the event runs it.
+    /// Condition that must match for the event to trigger the scope.
     pub condition: Option<Condition>,
     /// `acl` lines.
     pub acls: Vec<Acl>,
-    /// `idle-timeout`.
+    /// `idle-timeout`: idle time after which `on-idle-timeout` fires.
     pub idle: Option<Duration>,
-    /// `extract`: prefixes of headers that a context is read from.
+    /// `extract`: prefixes of the headers from which span contexts are read.
     pub contexts: Vec<String>,
-    /// `span` lines, with what stands below each.
+    /// `span` lines, each with the lines that follow it.
     pub spans: Vec<OtelSpan>,
-    /// `finish`: names of spans and contexts.
+    /// `finish`: names of the spans and contexts to end.
     pub finish: Vec<String>,
 }
 
-/// A `span` line, and those that belong to it.
+/// A `span` line and the subsequent lines that configure the span.
 #[derive(Clone, Debug, Default)]
 pub struct OtelSpan {
-    /// The name.
+    /// Name of the span.
     pub name: String,
-    /// `root`.
+    /// Whether this is the `root` span of the trace.
     pub root: bool,
-    /// `parent`: a span or a context.
+    /// `parent`: name of the parent span or context.
     pub parent: Option<String>,
-    /// `link`: spans or contexts.
+    /// `link`: names of linked spans or contexts.
     pub links: Vec<String>,
-    /// `attribute`: a key, and its value.
+    /// `attribute` lines, as (key, value).
     pub attributes: Vec<(String, OtelValue)>,
-    /// `event`: the event's name, a key, and its value.
+    /// `event` lines, as (event name, key, value).
     pub events: Vec<(String, String, OtelValue)>,
-    /// `baggage`: a key, and its value.
+    /// `baggage` lines, as (key, value).
     pub baggage: Vec<(String, OtelValue)>,
-    /// `status`, and what describes it.
+    /// `status` code and its optional description.
     pub status: Option<(OtelStatus, Option<OtelValue>)>,
-    /// `inject`: prefixes of headers that tell of the span.
+    /// `inject`: prefixes of the headers into which the span context is written.
     pub inject: Vec<String>,
 }
 
-/// A value that is made of samples.
+/// Value of a span attribute, event, baggage item or status description.
 #[derive(Clone, Debug)]
 pub enum OtelValue {
-    /// Expressions; the texts of several are one text.
+    /// Sample expressions. Several results are concatenated into one string.
     Samples(Vec<Expr>),
-    /// A text with `%[...]`.
+    /// A log format containing `%[...]`.
     Format(LogFormat),
 }
 
-/// A status that a span is given.
+/// Status code set on a span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OtelStatus {
-    /// None: the status stays as it is.
+    /// Leaves the span's status unchanged.
     Ignore,
-    /// `unset`.
+    /// `unset`: the default status.
     Unset,
-    /// `ok`.
+    /// `ok`: the operation succeeded.
     Ok,
-    /// `error`.
+    /// `error`: the operation failed.
     Error,
 }
 
-/// A moment of a stream at which scopes run.
+/// A point in the processing of a stream at which scopes run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[repr(u8)]
-#[allow(missing_docs)] // each is the event of that name
+#[allow(missing_docs)] // variants are named after the filter's events
 pub enum OtelEvent {
     StreamStart,
     StreamStop,
@@ -172,13 +172,13 @@ pub enum OtelEvent {
 pub enum OtelSide {
     /// The stream as a whole.
     Stream,
-    /// The request.
+    /// The request side: events raised while the request is processed.
     Request,
-    /// The response.
+    /// The response side: events raised while the response is processed.
     Response,
 }
 
-/// Each event with its name, its side, and whether headers of that side's message can still be read and changed.
+/// Events as (event, name, side, whether that side's headers can be read and modified).
 #[rustfmt::skip]
 const EVENTS: [(OtelEvent, &str, OtelSide, bool); 29] = {
     use OtelEvent::*;
@@ -217,30 +217,30 @@ const EVENTS: [(OtelEvent, &str, OtelSide, bool); 29] = {
 };
 
 impl OtelEvent {
-    /// How many there are.
+    /// Number of events.
     pub const COUNT: usize = EVENTS.len();
 
-    /// The event of a name.
+    /// Looks up an event by name, e.g. `on-stream-start`.
     pub fn of(name: &str) -> Option<Self> {
         EVENTS.iter().find(|row| row.1 == name).map(|row| row.0)
     }
 
-    /// Every name.
+    /// Returns the names of all events.
     pub(crate) fn names() -> impl Iterator<Item = &'static str> {
         EVENTS.iter().map(|row| row.1)
     }
 
-    /// The name.
+    /// Returns the event's name in the configuration.
     pub fn name(self) -> &'static str {
         EVENTS[self as usize].1
     }
 
-    /// The side that it belongs to.
+    /// Returns the side of the stream that the event belongs to.
     pub fn side(self) -> OtelSide {
         EVENTS[self as usize].2
     }
 
-    /// The headers of that side's message can be read and changed.
+    /// Returns true if the HTTP headers on the event's side can be read and modified.
     pub fn has_headers(self) -> bool {
         EVENTS[self as usize].3
     }

@@ -2,52 +2,53 @@
 
 use super::{Address, Bind, BindOptions, LogTarget, Place, ServerLine, StickTable};
 
-/// Processes that share stick tables.
+/// A `peers` section: a set of processes that replicate stick tables.
 #[derive(Clone, Debug)]
 pub struct Peers {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `disabled`.
+    /// `disabled`: turn off replication for this section.
     pub disabled: bool,
-    /// `bind`: where the local peer listens.
+    /// `bind`: listen address of the local peer.
     pub bind: Option<Bind>,
-    /// `default-bind`: what `bind` starts from.
+    /// `default-bind`: default options for the `bind` line.
     pub default_bind: BindOptions,
-    /// `default-server`: what later `server` and `peer` lines start from.
+    /// `default-server`: default options for subsequent `server` and `peer` lines.
     pub default_server: ServerLine,
     /// `server` and `peer` lines.
     pub peers: Vec<Peer>,
-    /// `table` lines: each name, and the words after it.
+    /// `table` lines, as (table name, unparsed arguments).
     pub tables: Vec<(String, Vec<String>)>,
-    /// The `table` lines, read.
+    /// `table` lines in parsed form.
     pub stick_tables: Vec<StickTable>,
     /// `log` lines.
     pub logs: Vec<LogTarget>,
-    /// `shards`: how many groups keys fall into; 0: they are not split.
+    /// `shards`: number of shards that keys are distributed over; 0 disables sharding.
     pub shards: i32,
 }
 
 impl Peers {
-    /// The group of keys that a peer is told of; 0: of all. `local` is the name of this process.
+    /// Returns the shard whose keys are sent to `peer`, or 0 for all keys. `local` is the name of
+    /// the local peer.
     pub fn shard(&self, peer: &Peer, local: &str) -> i32 {
         let counts = peer.name != local && peer.server.shard <= self.shards;
         if counts { peer.server.shard } else { 0 }
     }
 }
 
-/// A peer.
+/// A `peer` or `server` line of a `peers` section.
 #[derive(Clone, Debug)]
 pub struct Peer {
-    /// The name; the local peer's is that of the process (`localpeer`).
+    /// Name of the peer. The local peer is the one whose name matches `localpeer`.
     pub name: String,
-    /// The address; none where the line has none, as the local peer's beside `bind`.
+    /// Address of the peer; `None` if omitted, as for the local peer in a section with `bind`.
     pub address: Option<Address>,
-    /// The line says `peer`: the local peer's address is where it listens.
+    /// True for a `peer` line, whose address is also the listen address if this is the local peer.
     pub listens: bool,
-    /// The options.
+    /// Server options for connections to this peer.
     pub server: ServerLine,
-    /// Where.
+    /// Location of the line.
     pub place: Place,
 }

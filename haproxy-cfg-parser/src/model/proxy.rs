@@ -9,20 +9,20 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Which kind of section a proxy is.
+/// Section type of a proxy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ProxyKind {
-    /// `frontend`.
+    /// A `frontend` section.
     Frontend,
-    /// `backend`.
+    /// A `backend` section.
     #[default]
     Backend,
-    /// `listen`: both.
+    /// A `listen` section, which is both a frontend and a backend.
     Listen,
 }
 
 impl ProxyKind {
-    /// The word that starts such a section.
+    /// Returns the keyword that starts a section of this kind.
     pub fn name(self) -> &'static str {
         match self {
             Self::Frontend => "frontend",
@@ -31,35 +31,36 @@ impl ProxyKind {
         }
     }
 
-    /// The word by which messages about a whole section call it.
+    /// Returns the term that diagnostics use for this kind: `proxy` for `listen`, otherwise the
+    /// keyword.
     pub(crate) fn title(self) -> &'static str {
         if self == Self::Listen { "proxy" } else { self.name() }
     }
 
-    /// The proxy accepts connections.
+    /// Returns true for `frontend` and `listen`, which accept connections.
     pub fn is_frontend(self) -> bool {
         self != Self::Backend
     }
-    /// The proxy has servers.
+    /// Returns true for `backend` and `listen`, which have servers.
     pub fn is_backend(self) -> bool {
         self != Self::Frontend
     }
 }
 
-/// `mode`.
+/// Protocol mode of a proxy (`mode`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     /// `tcp`, the default.
     #[default]
     Tcp,
-    /// `http`.
+    /// `http`: parse and process HTTP messages.
     Http,
-    /// Any other mode that the language has (`log`, `spop`).
+    /// Any other mode, by name (`log`, `spop`).
     Other(&'static str),
 }
 
 impl Mode {
-    /// As `mode` lines write it.
+    /// Returns the mode's name in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Self::Tcp => "tcp",
@@ -69,301 +70,305 @@ impl Mode {
     }
 }
 
-/// A proxy section. `None` is "not set" unless said otherwise.
+/// A proxy section. Unless documented otherwise, `None` means that a setting is absent.
 #[derive(Clone, Debug, Default)]
 pub struct Proxy {
-    /// The kind.
+    /// Section type: `frontend`, `backend` or `listen`.
     pub kind: ProxyKind,
-    /// The name.
+    /// Name of the proxy.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `id`.
+    /// `id`: numeric ID of the proxy.
     pub id: Option<u32>,
-    /// `description`.
+    /// `description`: text shown on the statistics page.
     pub description: Option<String>,
-    /// `disabled`.
+    /// `disabled`: do not start the proxy.
     pub disabled: bool,
-    /// `mode`.
+    /// `mode`: protocol that the proxy handles.
     pub mode: Mode,
     /// `bind` lines.
     pub binds: Vec<Bind>,
-    /// `server` and `server-template` lines, default-server applied.
+    /// `server` and `server-template` lines, with `default-server` applied.
     pub servers: Vec<Arc<ServerLine>>,
     /// `discover` lines.
     pub discover: Vec<Discover>,
-    /// `maxconn`.
+    /// `maxconn`: maximum number of concurrent frontend connections.
     pub maxconn: Option<u64>,
-    /// `fullconn`.
+    /// `fullconn`: backend load at which servers reach their `maxconn`.
     pub fullconn: Option<u64>,
-    /// `rate-limit sessions`.
+    /// `rate-limit sessions`: maximum new sessions per second.
     pub rate_limit_sessions: Option<u64>,
-    /// `backlog`.
+    /// `backlog`: length of the listen queue.
     pub backlog: Option<u32>,
-    /// `timeout ...`.
+    /// Values of the `timeout` lines.
     pub timeouts: Timeouts,
-    /// `option ...` switches.
+    /// Values of the `option` lines.
     pub options: Options,
-    /// `balance`; none: the version's default.
+    /// Load balancing algorithm; `None` selects the default, which depends on the HAProxy version.
     pub balance: Option<Balance>,
-    /// `hash-type`.
+    /// `hash-type`: method and function for hash-based balancing.
     pub hash_type: Option<HashType>,
-    /// `retries`.
+    /// `retries`: maximum number of retries after a failure.
     pub retries: Option<u32>,
-    /// `retry-on` conditions as written; empty: `conn-failure`.
+    /// `retry-on` conditions; an empty list means `conn-failure`.
     pub retry_on: Vec<&'static str>,
-    /// `cookie`.
+    /// `cookie`: cookie-based persistence.
     pub cookie: Option<Cookie>,
-    /// `http-reuse`.
+    /// `http-reuse`: policy for sharing idle server connections.
     pub http_reuse: Option<HttpReuse>,
     /// `acl` lines.
     pub acls: Vec<Acl>,
-    /// `http-request` (older keywords such as `redirect` are read as these).
+    /// `http-request` rules, including those translated from removed keywords.
     pub http_request: Vec<Rule>,
-    /// `http-response`.
+    /// `http-response` rules.
     pub http_response: Vec<Rule>,
-    /// `http-after-response`.
+    /// `http-after-response` rules.
     pub http_after_response: Vec<Rule>,
-    /// `tcp-request connection`.
+    /// `tcp-request connection` rules.
     pub tcp_request_connection: Vec<Rule>,
-    /// `tcp-request session`.
+    /// `tcp-request session` rules.
     pub tcp_request_session: Vec<Rule>,
-    /// `tcp-request content`.
+    /// `tcp-request content` rules.
     pub tcp_request_content: Vec<Rule>,
-    /// `tcp-response content`.
+    /// `tcp-response content` rules.
     pub tcp_response_content: Vec<Rule>,
-    /// `tcp-request inspect-delay`.
+    /// `tcp-request inspect-delay`: maximum wait for request data during content inspection.
     pub tcp_inspect_delay: Option<Duration>,
-    /// `tcp-response inspect-delay`.
+    /// `tcp-response inspect-delay`: maximum wait for response data during content inspection.
     pub tcp_response_delay: Option<Duration>,
     /// `redirect` lines; applied after `http-request` rules.
     pub redirects: Vec<Rule>,
-    /// `use_backend`.
+    /// `use_backend` rules, in order.
     pub use_backend: Vec<UseBackend>,
-    /// `default_backend`.
+    /// Name of the `default_backend` and the location of that line.
     pub default_backend: Option<(String, Place)>,
-    /// `use-server`.
+    /// `use-server` rules, in order.
     pub use_server: Vec<UseServer>,
-    /// `stick-table`.
+    /// The proxy's `stick-table`.
     pub stick_table: Option<StickTable>,
     /// `stick match`, `stick on`, `stick store-request` and `stick store-response`, in order.
     pub stick: Vec<StickRule>,
     /// `log` lines.
     pub logs: Vec<LogTarget>,
-    /// `log-tag`.
+    /// `log-tag`: tag in the syslog header.
     pub log_tag: Option<String>,
-    /// `log-format`, with its place.
+    /// `log-format` and the location of that line.
     pub log_format: Option<(LogFormat, Place)>,
-    /// `error-log-format`.
+    /// `error-log-format` and the location of that line.
     pub error_log_format: Option<(LogFormat, Place)>,
-    /// `log-format-sd`.
+    /// `log-format-sd` (RFC 5424 structured data) and the location of that line.
     pub log_format_sd: Option<(LogFormat, Place)>,
-    /// `unique-id-format`.
+    /// `unique-id-format` and the location of that line.
     pub unique_id_format: Option<(LogFormat, Place)>,
-    /// `unique-id-header`.
+    /// `unique-id-header`: request header that carries the unique ID.
     pub unique_id_header: Option<String>,
-    /// Slots of captured request headers in the order of their lines: `capture request header`, `declare capture request`
-    /// and `http-request capture ... len`, those of the defaults section first.
+    /// Request capture slots from `capture request header`, `declare capture request` and
+    /// `http-request capture ... len`, in configuration order. Slots inherited from `defaults` come
+    /// first.
     pub request_slots: Vec<CaptureSlot>,
-    /// Slots of captured response headers.
+    /// Response capture slots, in configuration order.
     pub response_slots: Vec<CaptureSlot>,
-    /// `capture cookie NAME len N`.
+    /// Cookie captured by `capture cookie NAME len N`.
     pub capture_cookie: Option<Capture>,
-    /// The proxy's own error pages in the order of their lines; the last one for a status counts.
+    /// Error pages in configuration order. If several have the same status, the last one wins.
     pub error_pages: Vec<ErrorPage>,
-    /// `monitor-uri`.
+    /// `monitor-uri`: URI that the proxy intercepts to report its own health.
     pub monitor_uri: Option<String>,
     /// `monitor fail` conditions.
     pub monitor_fail: Vec<super::Condition>,
-    /// `stats ...` of the section.
+    /// Statistics page, configured by `stats` lines.
     pub stats: Option<StatsPage>,
-    /// `source`.
+    /// `source`: local address for connections to servers.
     pub source: Option<Source>,
-    /// Health checks.
+    /// Health check settings shared by the proxy's servers.
     pub checks: Checks,
-    /// `email-alert`.
+    /// Settings of the `email-alert` lines.
     pub email_alert: EmailAlert,
-    /// `compression`, `filter`, ... are recorded as uses only until the engine acts on them.
+    /// `dispatch`: address to which connections are forwarded without load balancing.
     pub dispatch: Option<Address>,
-    /// `clitcpka-cnt`, `clitcpka-idle`, `clitcpka-intvl`.
+    /// TCP keep-alive settings for clients: `clitcpka-cnt`, `clitcpka-idle` and `clitcpka-intvl`.
     pub client_probes: TcpProbes,
-    /// `srvtcpka-cnt`, `srvtcpka-idle`, `srvtcpka-intvl`.
+    /// TCP keep-alive settings for servers: `srvtcpka-cnt`, `srvtcpka-idle` and `srvtcpka-intvl`.
     pub server_probes: TcpProbes,
-    /// `load-server-state-from-file`.
+    /// Argument of `load-server-state-from-file`: `global`, `local` or `none`.
     pub load_server_state: Option<String>,
     /// `filter opentelemetry` lines.
     pub otel: Vec<Otel>,
-    /// `bind-process`, `guid` and other words kept as written: keyword and arguments.
+    /// Directives without a field of their own, such as `guid`, as (keyword, unparsed arguments,
+    /// location).
     pub others: Vec<(&'static str, Vec<String>, Place)>,
 }
 
-/// How silent connections are probed; none: as the system does.
+/// TCP keep-alive settings. `None` selects the system default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TcpProbes {
-    /// Probes without an answer before the connection counts as broken.
+    /// Number of unacknowledged probes after which the connection is dropped.
     pub count: Option<u32>,
-    /// Silence before the first.
+    /// Idle time before the first probe.
     pub idle: Option<Duration>,
-    /// Time between two.
+    /// Interval between probes.
     pub interval: Option<Duration>,
 }
 
-/// `timeout NAME VALUE`.
+/// Values of a proxy's `timeout NAME VALUE` lines.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Timeouts {
-    /// `timeout client`.
+    /// `timeout client`: maximum client inactivity.
     pub client: Option<Duration>,
-    /// `timeout client-fin`.
+    /// `timeout client-fin`: maximum inactivity of a half-closed client connection.
     pub client_fin: Option<Duration>,
-    /// `timeout server`.
+    /// `timeout server`: maximum server inactivity.
     pub server: Option<Duration>,
-    /// `timeout server-fin`.
+    /// `timeout server-fin`: maximum inactivity of a half-closed server connection.
     pub server_fin: Option<Duration>,
-    /// `timeout connect`.
+    /// `timeout connect`: maximum time to connect to a server.
     pub connect: Option<Duration>,
-    /// `timeout queue`.
+    /// `timeout queue`: maximum wait for a free connection slot.
     pub queue: Option<Duration>,
-    /// `timeout http-request`.
+    /// `timeout http-request`: maximum time to receive the request headers.
     pub http_request: Option<Duration>,
-    /// `timeout http-keep-alive`.
+    /// `timeout http-keep-alive`: maximum wait for the next request.
     pub http_keep_alive: Option<Duration>,
-    /// `timeout tunnel`.
+    /// `timeout tunnel`: maximum inactivity of a tunnel.
     pub tunnel: Option<Duration>,
-    /// `timeout tarpit`.
+    /// `timeout tarpit`: time for which a tarpitted connection is held.
     pub tarpit: Option<Duration>,
-    /// `timeout check`.
+    /// `timeout check`: read timeout of a health check after connecting.
     pub check: Option<Duration>,
-    /// `timeout client-hs`.
+    /// `timeout client-hs`: maximum duration of a client's TLS handshake.
     pub client_hs: Option<Duration>,
 }
 
-/// How connections are kept (the last one set among the three wins).
+/// HTTP connection mode. If several of these options are set, the last one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum KeepAlive {
     /// `option http-keep-alive`, the default.
     #[default]
     KeepAlive,
-    /// `option http-server-close`.
+    /// `option http-server-close`: close the server connection after each response.
     ServerClose,
-    /// `option httpclose`.
+    /// `option httpclose`: close the connection after each response.
     Close,
 }
 
-/// `option` switches, and those with arguments.
+/// Values of a proxy's `option` lines.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Which of the three connection modes.
+    /// HTTP connection mode: keep-alive, server close or close.
     pub keep_alive: KeepAlive,
-    /// `option httplog`, inner true for `clf`.
+    /// `option httplog`, if set. The value is true for `clf`.
     pub httplog: Option<bool>,
-    /// `option tcplog`.
+    /// `option tcplog`: use the TCP log format.
     pub tcplog: bool,
-    /// `option tcplog clf`.
+    /// `option tcplog clf`: use the CLF variant of the TCP log format.
     pub tcplog_clf: bool,
-    /// `option httpslog`.
+    /// `option httpslog`: use the HTTPS log format.
     pub httpslog: bool,
-    /// `option dontlognull`.
+    /// `option dontlognull`: do not log connections that transfer no data.
     pub dontlognull: bool,
-    /// `option dontlog-normal`.
+    /// `option dontlog-normal`: do not log successful requests.
     pub dontlog_normal: bool,
-    /// `option log-separate-errors`.
+    /// `option log-separate-errors`: log failed requests at level `err`.
     pub log_separate_errors: bool,
-    /// `option logasap`.
+    /// `option logasap`: log before the response body is transferred.
     pub logasap: bool,
-    /// `option forwarded`.
+    /// `option forwarded`: add an RFC 7239 `Forwarded` header.
     pub forwarded: Option<Forwarded>,
-    /// `option forwardfor`.
+    /// `option forwardfor`: add an `X-Forwarded-For` header.
     pub forwardfor: Option<ForwardFor>,
-    /// `option originalto`.
+    /// `option originalto`: add an `X-Original-To` header.
     pub originalto: Option<ForwardFor>,
-    /// `option redispatch` and its interval (default -1: on the last retry).
+    /// Interval of `option redispatch`, if set. The default, -1, redispatches on the last retry.
     pub redispatch: Option<i32>,
-    /// `option abortonclose`; none: not set (the default differs by version).
+    /// `option abortonclose`; `None` if not set, because the default depends on the HAProxy
+    /// version.
     pub abortonclose: Option<bool>,
-    /// `option http-ignore-probes`.
+    /// `option http-ignore-probes`: do not log or count connections that send no request.
     pub http_ignore_probes: bool,
-    /// `option http-no-delay`.
+    /// `option http-no-delay`: favour low latency over batching writes.
     pub http_no_delay: bool,
-    /// `option http-buffer-request`.
+    /// `option http-buffer-request`: wait for the request body before processing.
     pub http_buffer_request: bool,
-    /// `option http-pretend-keepalive`.
+    /// `option http-pretend-keepalive`: announce keep-alive to servers even if the connection will
+    /// be closed.
     pub http_pretend_keepalive: bool,
-    /// `option http-use-proxy-header`.
+    /// `option http-use-proxy-header`: use `Proxy-Connection` instead of `Connection`.
     pub http_use_proxy_header: bool,
-    /// `option allbackups`.
+    /// `option allbackups`: balance across all backup servers.
     pub allbackups: bool,
-    /// `option persist`.
+    /// `option persist`: honour persistence even if the server is down.
     pub persist: bool,
-    /// `option prefer-last-server`.
+    /// `option prefer-last-server`: try to reuse the server of the previous request.
     pub prefer_last_server: bool,
     /// `option accept-invalid-http-request` (`accept-unsafe-violations-in-http-request`).
     pub accept_invalid_request: bool,
-    /// `option accept-invalid-http-response`.
+    /// `option accept-invalid-http-response` (`accept-unsafe-violations-in-http-response`).
     pub accept_invalid_response: bool,
-    /// `option h1-case-adjust-bogus-client`, `-server`.
+    /// `option h1-case-adjust-bogus-client` and `-server`, as (client, server).
     pub h1_case_adjust: (bool, bool),
-    /// `option tcpka`, `clitcpka`, `srvtcpka`: client, server.
+    /// TCP keep-alive from `option tcpka`, `clitcpka` and `srvtcpka`, as (client, server).
     pub tcpka: (bool, bool),
-    /// `option nolinger`.
+    /// `option nolinger`: close connections with a reset.
     pub nolinger: bool,
-    /// `option splice-request`, `-response`, `-auto`.
+    /// `option splice-request`, `splice-response` and `splice-auto`, in that order.
     pub splice: (bool, bool, bool),
-    /// `option http-restrict-req-hdr-names`.
+    /// Policy of `option http-restrict-req-hdr-names`.
     pub unusual_names: UnusualNames,
-    /// `option tcp-smart-accept`, `-connect`, `contstats`, `checkcache`, `socket-stats`, `independent-streams`, `idle-close-on-response`, ...:
-    /// names of further options that are on, with their arguments.
+    /// Enabled options without a field of their own, such as `option contstats` and
+    /// `option checkcache`, as (keyword, arguments).
     pub others: Vec<(&'static str, Vec<String>)>,
 }
 
-/// What becomes of request headers whose names have other characters than letters, digits and hyphens
+/// Policy for request headers whose names contain characters other than letters, digits and hyphens
 /// (`option http-restrict-req-hdr-names`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum UnusualNames {
-    /// The names go on to the server.
+    /// Forward the headers to the server.
     #[default]
     Preserve,
-    /// The names are taken out.
+    /// Remove the headers from the request.
     Delete,
-    /// The request is refused with 403.
+    /// Reject the request with status 403.
     Reject,
 }
 
-/// `option forwarded`: the parameters of the header that servers get.
+/// Parameters that `option forwarded` includes in the `Forwarded` header (RFC 7239).
 #[derive(Clone, Debug, Default)]
 pub struct Forwarded {
-    /// `proto`.
+    /// Whether to include the `proto` parameter.
     pub proto: bool,
-    /// `host`, `host-expr`.
+    /// The `host` parameter, enabled by `host` or `host-expr`.
     pub host: Option<ForwardedValue>,
-    /// `by`, `by-expr`.
+    /// The `by` parameter, enabled by `by` or `by-expr`.
     pub by: Option<ForwardedValue>,
-    /// `by_port`, `by_port-expr`.
+    /// Port of the `by` parameter, enabled by `by_port` or `by_port-expr`.
     pub by_port: Option<ForwardedValue>,
-    /// `for`, `for-expr`.
+    /// The `for` parameter, enabled by `for` or `for-expr`.
     pub client: Option<ForwardedValue>,
-    /// `for_port`, `for_port-expr`.
+    /// Port of the `for` parameter, enabled by `for_port` or `for_port-expr`.
     pub client_port: Option<ForwardedValue>,
-    /// Where it stands.
+    /// Location of the `option forwarded` line.
     pub place: Place,
 }
 
-/// Where a parameter of `option forwarded` comes from.
+/// Source of a parameter value in the `Forwarded` header.
 #[derive(Clone, Debug)]
 pub enum ForwardedValue {
-    /// The request and its connection.
+    /// The actual value from the request or its connection.
     Own,
-    /// An expression.
+    /// The result of a sample expression.
     Expr(Expr),
 }
 
-/// `option forwardfor` and `option originalto`.
+/// Settings of `option forwardfor` or `option originalto`.
 #[derive(Clone, Debug)]
 pub struct ForwardFor {
-    /// `except` networks.
+    /// `except`: networks for which the header is not added, as (address, prefix length).
     pub except: Vec<(IpAddr, u8)>,
-    /// `header`, default `X-Forwarded-For`.
+    /// `header`: header name; defaults to `X-Forwarded-For` or `X-Original-To`.
     pub header: String,
-    /// `if-none`.
+    /// `if-none`: add the header only if the request does not already have it.
     pub if_none: bool,
 }
 
@@ -372,41 +377,41 @@ pub struct ForwardFor {
 pub struct Capture {
     /// Header or cookie name.
     pub name: String,
-    /// How many bytes are kept.
+    /// Maximum number of bytes captured.
     pub len: u32,
 }
 
-/// Room for one captured header.
+/// A slot that stores one captured header or sample.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CaptureSlot {
-    /// The header; none: rules fill the slot.
+    /// Name of the captured header; `None` if rules fill the slot.
     pub name: Option<String>,
-    /// How many bytes are kept.
+    /// Maximum number of bytes captured.
     pub len: u32,
 }
 
-/// `stats ...` lines of a proxy.
+/// Settings of a proxy's statistics page, from its `stats` lines.
 #[derive(Clone, Debug, Default)]
 pub struct StatsPage {
-    /// `stats uri`.
+    /// `stats uri`: URI prefix of the page.
     pub uri: Option<String>,
-    /// `stats realm`.
+    /// `stats realm`: realm for HTTP basic authentication.
     pub realm: Option<String>,
-    /// `stats auth user:password`.
+    /// `stats auth` credentials, as (user, password).
     pub auth: Vec<(String, String)>,
-    /// `stats refresh`.
+    /// `stats refresh`: automatic refresh interval.
     pub refresh: Option<Duration>,
-    /// `stats hide-version`.
+    /// `stats hide-version`: omit the version from the page.
     pub hide_version: bool,
-    /// `stats show-legends`.
+    /// `stats show-legends`: show additional details about each proxy and server.
     pub show_legends: bool,
-    /// `stats show-node`, with its name.
+    /// `stats show-node`, if set, with its optional node name.
     pub show_node: Option<Option<String>>,
-    /// `stats show-desc`.
+    /// `stats show-desc`, if set, with its optional description.
     pub show_desc: Option<Option<String>>,
-    /// `stats show-modules`.
+    /// `stats show-modules`: show additional statistics modules.
     pub show_modules: bool,
-    /// `stats scope`.
+    /// `stats scope`: names of the proxies to show.
     pub scope: Vec<String>,
     /// `stats admin` conditions.
     pub admin: Vec<super::Condition>,

@@ -1,4 +1,4 @@
-//! `resolvers` sections (manual 5.3), and how a server uses their answers.
+//! `resolvers` sections (manual 5.3) and the DNS options of servers.
 
 use super::Place;
 use std::net::{IpAddr, SocketAddr};
@@ -7,26 +7,26 @@ use std::time::Duration;
 /// A `resolvers` section.
 #[derive(Clone, Debug)]
 pub struct Resolvers {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `nameserver` lines, and those that `parse-resolv-conf` found.
+    /// Name servers from `nameserver` lines and from `parse-resolv-conf`.
     pub nameservers: Vec<Nameserver>,
-    /// `resolve_retries`: how often a name is asked for before giving up.
+    /// `resolve_retries`: number of queries sent before a resolution fails.
     pub retries: u32,
-    /// `timeout resolve`: time between two resolutions of a name.
+    /// `timeout resolve`: interval between resolutions of a name.
     pub interval: Duration,
-    /// `timeout retry`: time between two questions of one resolution.
+    /// `timeout retry`: interval between the queries of one resolution.
     pub retry: Duration,
-    /// `hold` times.
+    /// Periods set by the `hold` lines.
     pub hold: Hold,
-    /// `accepted_payload_size`: the largest answer that name servers are told to send.
+    /// `accepted_payload_size`: maximum response size advertised to name servers, in bytes.
     pub payload: u16,
 }
 
 impl Resolvers {
-    /// A section of which only the name is known.
+    /// Creates a section with default settings and no name servers.
     pub fn new(name: &str, place: Place) -> Self {
         Self {
             name: name.to_owned(),
@@ -41,20 +41,20 @@ impl Resolvers {
     }
 }
 
-/// A name server.
+/// A DNS server of a `resolvers` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Nameserver {
-    /// The name.
+    /// Name given on the `nameserver` line.
     pub name: String,
-    /// The UDP address.
+    /// UDP address of the DNS server.
     pub address: SocketAddr,
-    /// Where.
+    /// Location of the line that declares the DNS server.
     pub place: Place,
 }
 
-/// How long the last answer of a kind is kept.
+/// `hold` periods: how long the last DNS result is kept, per response status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[allow(missing_docs)] // each is the word after `hold`
+#[allow(missing_docs)] // fields are named after the statuses of `hold`
 pub struct Hold {
     pub valid: Duration,
     pub obsolete: Duration,
@@ -78,17 +78,17 @@ impl Default for Hold {
     }
 }
 
-/// How a server uses the answers for its name (manual 5.2 "resolve-opts", "resolve-prefer", "resolve-net").
+/// DNS resolution options of a server (manual 5.2 "resolve-opts", "resolve-prefer", "resolve-net").
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResolveOptions {
-    /// `resolvers`.
+    /// Name of the `resolvers` section to use.
     pub resolvers: Option<String>,
-    /// `resolve-prefer ipv4`; otherwise IPv6 comes first.
+    /// True for `resolve-prefer ipv4`; otherwise IPv6 addresses are preferred.
     pub prefer_ipv4: bool,
     /// `resolve-net`: networks whose addresses are preferred.
     pub networks: Vec<(IpAddr, u8)>,
     /// `allow-dup-ip`: servers of one backend may have the same address.
     pub allow_duplicates: bool,
-    /// `ignore-weight`: weights of SRV records are not taken over.
+    /// `ignore-weight`: ignore the weights of SRV records.
     pub ignore_weight: bool,
 }

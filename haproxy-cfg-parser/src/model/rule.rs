@@ -1,31 +1,31 @@
-//! Rules: an action with its arguments under a condition.
+//! Rules, each consisting of an action, its arguments and an optional condition.
 
 use super::{Condition, Expr, LogFormat, Place, VarName};
 
 /// A line of `http-request`, `http-response`, `http-after-response`, `tcp-request ...` or `tcp-response ...`.
 #[derive(Clone, Debug)]
 pub struct Rule {
-    /// What to do.
+    /// Action to perform.
     pub action: Action,
-    /// When; none: always.
+    /// Condition under which the rule applies; `None` means always.
     pub condition: Option<Condition>,
-    /// Where.
+    /// Location of the rule.
     pub place: Place,
 }
 
-/// An action, by the row of its signature.
+/// The action of a rule, with its parsed arguments.
 #[derive(Clone, Debug)]
 pub struct Action {
-    /// The canonical name without arguments: `set-header`, `set-var`, `deny`.
+    /// Canonical name without arguments, e.g. `set-header`, `set-var` or `deny`.
     pub name: &'static str,
-    /// The arguments in the order of the signature.
+    /// Arguments, in the order defined by the action's parser.
     pub args: Vec<ActionArg>,
 }
 
 /// An argument of an action.
 #[derive(Clone, Debug)]
 pub enum ActionArg {
-    /// Plain text (header name, realm, id).
+    /// A literal string, such as a header name, realm or ID.
     Str(String),
     /// An integer.
     Int(i64),
@@ -37,18 +37,18 @@ pub enum ActionArg {
     Expr(Expr),
     /// A regular expression.
     Regex(String),
-    /// A variable.
+    /// A variable name.
     Var(VarName),
-    /// A keyed argument: `("code", 302)`, `("deny_status", 429)`, `("drop-query", none)`.
+    /// A named argument with an optional value, e.g. `code 302` or `drop-query`.
     Keyed(&'static str, Option<Box<ActionArg>>),
-    /// A file that the parser has read: its name and its bytes.
+    /// Path and content of a file that the parser has read.
     File(String, Vec<u8>),
-    /// A header line of `return` and `deny`: `hdr NAME FORMAT`.
+    /// A `hdr NAME FORMAT` argument of `return` or `deny`.
     Header(String, LogFormat),
 }
 
 impl ActionArg {
-    /// The value of an argument with this word before it.
+    /// Returns the value if this is the named argument `key`.
     pub fn keyed(&self, key: &str) -> Option<&Self> {
         match self {
             Self::Keyed(name, Some(value)) if *name == key => Some(value),
@@ -60,21 +60,21 @@ impl ActionArg {
 /// A `use_backend` line.
 #[derive(Clone, Debug)]
 pub struct UseBackend {
-    /// The backend's name, possibly computed.
+    /// Name of the backend, as a log format that may be evaluated per request.
     pub target: LogFormat,
-    /// When.
+    /// Condition under which the rule applies; `None` means always.
     pub condition: Option<Condition>,
-    /// Where.
+    /// Location of the rule.
     pub place: Place,
 }
 
 /// A `use-server` line.
 #[derive(Clone, Debug)]
 pub struct UseServer {
-    /// The server's name, possibly computed.
+    /// Name of the server, as a log format that may be evaluated per request.
     pub target: LogFormat,
-    /// When.
+    /// Condition under which the rule applies; `None` means always.
     pub condition: Option<Condition>,
-    /// Where.
+    /// Location of the rule.
     pub place: Place,
 }

@@ -1,4 +1,4 @@
-//! Sections beside the proxies, one struct each.
+//! Auxiliary sections such as `cache`, `ring`, `log-forward` and `acme`.
 
 use super::{Acl, Bind, Condition, LogFormat, LogFraming, LogTarget, Place, ServerLine};
 use std::time::Duration;
@@ -6,220 +6,221 @@ use std::time::Duration;
 /// A `cache` section (manual 6.2).
 #[derive(Clone, Debug, Default)]
 pub struct Cache {
-    /// The name.
+    /// Name of the cache.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// The size, in bytes.
+    /// `total-max-size`, converted to bytes.
     pub total_max_size: Option<u64>,
-    /// The largest entry, in bytes.
+    /// `max-object-size`: maximum size of one cached object, in bytes.
     pub max_object_size: Option<u64>,
-    /// How long an entry stays, in seconds.
+    /// `max-age`: maximum lifetime of an entry, in seconds.
     pub max_age: Option<u64>,
-    /// Variants of one entry.
+    /// `max-secondary-entries`: maximum number of `Vary` variants per primary key.
     pub max_secondary_entries: Option<u64>,
-    /// Whether `Vary` makes variants.
+    /// `process-vary`: whether responses with a `Vary` header are cached as variants.
     pub process_vary: Option<bool>,
-    /// A size was written, and wrong.
+    /// Whether the section has an error, such as an invalid size. Its size checks are then skipped.
     pub refused: bool,
 }
 
 /// A `ring` section (manual 3.9).
 #[derive(Clone, Debug, Default)]
 pub struct Ring {
-    /// The name.
+    /// Name of the ring.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `description`.
+    /// `description`: text shown in the runtime API.
     pub description: Option<String>,
-    /// `format` of its lines.
+    /// `format`: header format of the stored messages.
     pub format: Option<LogFraming>,
-    /// `maxlen`: the longest line, in bytes.
+    /// `maxlen`: maximum message length, in bytes.
     pub maxlen: Option<u64>,
-    /// `size`, in bytes.
+    /// `size`: capacity of the ring, in bytes.
     pub size: Option<u64>,
-    /// `backing-file`.
+    /// `backing-file`: file that stores the ring's content.
     pub backing_file: Option<String>,
-    /// `timeout connect`.
+    /// `timeout connect`: maximum time to connect to a server.
     pub connect: Option<Duration>,
-    /// `timeout server`.
+    /// `timeout server`: maximum server inactivity.
     pub server: Option<Duration>,
-    /// `server` lines.
+    /// Syslog servers to which the ring's messages are forwarded.
     pub servers: Vec<ServerLine>,
 }
 
 /// A `log-forward` section (manual 3.10).
 #[derive(Clone, Debug, Default)]
 pub struct LogForward {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `bind` lines: TCP.
+    /// TCP listeners, from `bind` lines.
     pub binds: Vec<Bind>,
-    /// `dgram-bind` lines: UDP.
+    /// UDP listeners, from `dgram-bind` lines.
     pub datagrams: Vec<Bind>,
-    /// `log` lines.
+    /// Log targets to which received messages are forwarded.
     pub logs: Vec<LogTarget>,
-    /// `maxconn`.
+    /// `maxconn`: maximum number of concurrent TCP connections.
     pub maxconn: Option<u64>,
-    /// `backlog`.
+    /// `backlog`: length of the listen queue.
     pub backlog: Option<u32>,
-    /// `timeout client`.
+    /// `timeout client`: maximum client inactivity.
     pub client: Option<Duration>,
-    /// `option dont-parse-log`.
+    /// `option dont-parse-log`: forward messages without parsing them.
     pub dont_parse_log: bool,
-    /// `option assume-rfc6587-ntf`.
+    /// `option assume-rfc6587-ntf`: always use non-transparent framing (RFC 6587) on TCP.
     pub assume_rfc6587_ntf: bool,
-    /// `option host`: what becomes of the host's name.
+    /// `option host`: handling of the syslog host name field (`append`, `fill`, `keep` or
+    /// `replace`).
     pub host: Option<String>,
 }
 
 /// A `log-profile` section (manual 3.11).
 #[derive(Clone, Debug, Default)]
 pub struct LogProfile {
-    /// The name.
+    /// Name of the profile.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `log-tag`.
+    /// `log-tag`: tag in the syslog header.
     pub log_tag: Option<String>,
-    /// `on` lines; the last one for a step counts.
+    /// `on` lines. If several have the same step, the last one wins.
     pub steps: Vec<LogStep>,
 }
 
-/// What a profile does at a step.
+/// An `on` line of a log profile, which overrides logging at one processing step.
 #[derive(Clone, Debug)]
 pub struct LogStep {
-    /// The step, e.g. `accept`, `any`.
+    /// Name of the step, e.g. `accept` or `any`.
     pub step: &'static str,
-    /// Nothing is logged.
+    /// `drop`: log nothing at this step.
     pub drop: bool,
-    /// `format`.
+    /// `format`: log format for this step.
     pub format: Option<LogFormat>,
-    /// `sd`: the structured data of RFC 5424.
+    /// `sd`: format of the RFC 5424 structured data.
     pub sd: Option<LogFormat>,
-    /// Where.
+    /// Location of the `on` line.
     pub place: Place,
 }
 
 /// A `program` section (manual 3.6 up to version 3.2).
 #[derive(Clone, Debug, Default)]
 pub struct Program {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `command` and its arguments.
+    /// `command`: the executable and its arguments.
     pub command: Vec<String>,
-    /// `user`.
+    /// `user`: name of the user to run as.
     pub user: Option<String>,
-    /// `group`.
+    /// `group`: name of the group to run as.
     pub group: Option<String>,
-    /// `no option start-on-reload` leaves it running.
+    /// True for `no option start-on-reload`, which keeps the process running across reloads.
     pub kept_on_reload: bool,
 }
 
 /// An `fcgi-app` section (manual 10.1).
 #[derive(Clone, Debug, Default)]
 pub struct FcgiApp {
-    /// The name.
+    /// Name of the FastCGI application.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
     /// `acl` lines.
     pub acls: Vec<Acl>,
-    /// `docroot`.
+    /// `docroot`: document root on the FastCGI server.
     pub docroot: Option<String>,
-    /// `index`.
+    /// `index`: script name appended to URIs that end in a slash.
     pub index: Option<String>,
-    /// `path-info`: a regular expression.
+    /// `path-info`: regular expression that splits the path into script name and `PATH_INFO`.
     pub path_info: Option<String>,
-    /// `log-stderr` lines.
+    /// `log-stderr`: log targets for the application's error output.
     pub log_stderr: Vec<LogTarget>,
-    /// `pass-header` lines: names, and when.
+    /// `pass-header` lines, as (header name, condition).
     pub pass_headers: Vec<(String, Option<Condition>)>,
-    /// `set-param` lines: names, values, and when.
+    /// `set-param` lines, as (parameter name, value, condition).
     pub params: Vec<(String, LogFormat, Option<Condition>)>,
-    /// `option get-values`.
+    /// `option get-values`: query the application's limits with `FCGI_GET_VALUES`.
     pub get_values: bool,
-    /// `option keep-conn`; none: on.
+    /// `option keep-conn`: keep connections open between requests. Enabled if `None`.
     pub keep_conn: Option<bool>,
-    /// `option mpxs-conns`.
+    /// `option mpxs-conns`: multiplex requests on one connection.
     pub mpxs_conns: bool,
-    /// `option max-reqs`.
+    /// `option max-reqs`: maximum number of concurrent requests.
     pub max_reqs: Option<u32>,
 }
 
 /// A `crt-store` section (manual 3.12).
 #[derive(Clone, Debug, Default)]
 pub struct CrtStore {
-    /// The name; empty for the one without.
+    /// Name of the store; empty for the anonymous store.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `crt-base`.
+    /// `crt-base`: base directory for certificate files.
     pub crt_base: Option<String>,
-    /// `key-base`.
+    /// `key-base`: base directory for private key files.
     pub key_base: Option<String>,
-    /// `load` lines.
+    /// Certificates declared by `load` lines.
     pub loads: Vec<CrtLoad>,
 }
 
-/// A certificate of a [`CrtStore`].
+/// A `load` line, which declares a certificate in a [`CrtStore`].
 #[derive(Clone, Debug, Default)]
 pub struct CrtLoad {
-    /// `crt`: its file.
+    /// `crt`: path of the certificate file.
     pub crt: String,
-    /// `alias`.
+    /// `alias`: alternative name by which the certificate is referenced.
     pub alias: Option<String>,
-    /// The other options in their order, with their arguments.
+    /// Remaining options in order, as (keyword, argument).
     pub options: Vec<(&'static str, String)>,
-    /// Where.
+    /// Location of the `load` line.
     pub place: Place,
 }
 
 /// An `acme` section (manual 3.13).
 #[derive(Clone, Debug, Default)]
 pub struct Acme {
-    /// The name.
+    /// Name of the section.
     pub name: String,
-    /// Where it starts.
+    /// Location of the section header.
     pub place: Place,
-    /// `directory`: the server's URL.
+    /// `directory`: URL of the ACME server's directory.
     pub directory: Option<String>,
-    /// `contact`.
+    /// `contact`: email address of the ACME account.
     pub contact: Option<String>,
-    /// `account-key`.
+    /// `account-key`: path of the account's private key.
     pub account_key: Option<String>,
-    /// `challenge`.
+    /// `challenge`: challenge type, e.g. `http-01`.
     pub challenge: Option<&'static str>,
-    /// `keytype`.
+    /// `keytype`: type of generated keys, `RSA` or `ECDSA`.
     pub keytype: Option<&'static str>,
-    /// `eab-mac-alg`.
+    /// `eab-mac-alg`: MAC algorithm for external account binding.
     pub eab_mac_alg: Option<&'static str>,
-    /// `bits` of RSA keys.
+    /// `bits`: size of generated RSA keys.
     pub bits: Option<u32>,
-    /// `curves` of EC keys.
+    /// `curves`: curve of generated ECDSA keys.
     pub curves: Option<String>,
-    /// `reuse-key`.
+    /// `reuse-key`: whether renewals keep the existing private key.
     pub reuse_key: Option<bool>,
-    /// `dns-delay`.
+    /// `dns-delay`: time allowed for the challenge's DNS record to propagate.
     pub dns_delay: Option<Duration>,
-    /// `dns-timeout`.
+    /// `dns-timeout`: maximum wait for the challenge's DNS record.
     pub dns_timeout: Option<Duration>,
-    /// Settings of one word that are passed on: each keyword and its word.
+    /// Single-argument settings without a field of their own, as (keyword, argument).
     pub texts: Vec<(&'static str, String)>,
 }
 
 /// A `trace` line of a `traces` section (manual 3.14).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trace {
-    /// The source, e.g. `h1`; `all` for all.
+    /// Trace source, e.g. `h1`, or `all` for every source.
     pub source: String,
-    /// The words after it, as those of the command `trace`.
+    /// Remaining arguments, in the syntax of the runtime API's `trace` command.
     pub words: Vec<String>,
-    /// Where.
+    /// Location of the `trace` line.
     pub place: Place,
 }

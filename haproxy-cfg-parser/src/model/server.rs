@@ -6,84 +6,86 @@ use std::time::Duration;
 /// A `server` line (manual 5.2).
 #[derive(Clone, Debug)]
 pub struct ServerLine {
-    /// The name.
+    /// Name of the server, or the name prefix for `server-template`.
     pub name: String,
-    /// The address.
+    /// Parsed address and port.
     pub address: Address,
-    /// The address as written.
+    /// Source text of the address.
     pub address_text: String,
-    /// `server-template` ranges: first and last suffix.
+    /// First and last name suffix, if this is a `server-template` line.
     pub template: Option<(u32, u32)>,
-    /// `id`.
+    /// `id`: numeric ID of the server.
     pub id: Option<u32>,
-    /// `weight`, 0 to 256.
+    /// `weight`: load balancing weight, from 0 to 256.
     pub weight: u32,
-    /// `backup`.
+    /// `backup`: use the server only if all non-backup servers are down.
     pub backup: bool,
-    /// `disabled`.
+    /// `disabled`: start in maintenance mode.
     pub disabled: bool,
-    /// `cookie`.
+    /// `cookie`: this server's value of the persistence cookie.
     pub cookie: Option<String>,
-    /// `maxconn`.
+    /// `maxconn`: maximum number of concurrent connections.
     pub maxconn: Option<u32>,
-    /// `minconn`.
+    /// `minconn`: lower bound of the dynamic connection limit.
     pub minconn: Option<u32>,
-    /// `maxqueue`.
+    /// `maxqueue`: maximum number of queued connections.
     pub maxqueue: Option<u32>,
-    /// `shard`: the group of keys that it is told of, where it is a peer; 0: of all.
+    /// `shard`: for a peer, the shard whose stick table keys it receives; 0 means all keys.
     pub shard: i32,
-    /// `max-reuse`.
+    /// `max-reuse`: maximum number of times that a connection is reused.
     pub max_reuse: Option<i64>,
-    /// `pool-max-conn`.
+    /// `pool-max-conn`: maximum number of idle connections.
     pub pool_max_conn: Option<i64>,
-    /// `pool-low-conn`.
+    /// `pool-low-conn`: idle connection count below which threads do not take over each other's
+    /// connections.
     pub pool_low_conn: Option<u32>,
-    /// `pool-purge-delay`.
+    /// `pool-purge-delay`: interval at which idle connections are purged.
     pub pool_purge_delay: Option<Duration>,
-    /// `source`.
+    /// `source`: local address for connections to this server.
     pub source: Option<Source>,
-    /// `redir`.
+    /// `redir`: URL prefix to which GET and HEAD requests are redirected.
     pub redir: Option<String>,
-    /// `slowstart`.
+    /// `slowstart`: time over which the weight ramps up after the server comes up.
     pub slowstart: Option<Duration>,
-    /// `check` and its parameters.
+    /// Health check and agent check options.
     pub check: CheckOptions,
-    /// `send-proxy` or `send-proxy-v2`: the version.
+    /// PROXY protocol version: 1 for `send-proxy`, 2 for `send-proxy-v2`.
     pub send_proxy: Option<u8>,
-    /// `ssl`.
+    /// `ssl`: connect with TLS.
     pub ssl: bool,
-    /// `no-ssl` is the last word on it.
+    /// Whether `no-ssl` is set and not overridden by a later `ssl`.
     pub no_ssl: bool,
-    /// `no-ssl` has taken back an `ssl`, of a `default-server` line mostly: commands may switch it on.
+    /// Whether `no-ssl` overrode an `ssl`, typically from `default-server`. The runtime API may
+    /// then enable TLS.
     pub may_use_ssl: bool,
-    /// `sni`: the name that TLS asks the server for.
+    /// `sni`: expression for the server name sent in the TLS handshake.
     pub sni: Option<Expr>,
-    /// `pool-conn-name`: the name by which connections are found again, in place of `sni`.
+    /// `pool-conn-name`: expression used instead of `sni` as the key for reusing idle connections.
     pub pool_name: Option<Expr>,
-    /// `tfo`.
+    /// `tfo`: use TCP Fast Open.
     pub tfo: bool,
-    /// `tcp-ut`, in milliseconds.
+    /// `tcp-ut`: TCP user timeout, in milliseconds.
     pub tcp_user_timeout: Option<u64>,
-    /// `socks4`: the proxy that connections go through.
+    /// `socks4`: SOCKS4 proxy through which connections are made.
     pub socks4: Option<Address>,
-    /// `check-via-socks4`.
+    /// `check-via-socks4`: send health checks through the SOCKS4 proxy too.
     pub check_via_socks4: bool,
-    /// `hash-key`.
+    /// `hash-key`: property that positions the server in the consistent hash ring.
     pub hash_key: HashKey,
-    /// `set-proxy-v2-tlv-fmt`: types and values of the PROXY header, in the order of their words.
+    /// `set-proxy-v2-tlv-fmt` options in order, as (TLV type, value).
     pub tlvs: Vec<(u8, LogFormat)>,
-    /// `resolvers` and what belongs to it.
+    /// DNS resolution options, such as `resolvers`.
     pub resolve: ResolveOptions,
-    /// `init-addr` methods as written.
+    /// `init-addr`: comma-separated resolution methods, unparsed.
     pub init_addr: Option<String>,
-    /// All others, as written.
+    /// Options without a field of their own, as (keyword, unparsed arguments).
     pub others: Vec<(&'static str, Vec<String>)>,
-    /// Where.
+    /// Location of the line.
     pub place: Place,
 }
 
 impl ServerLine {
-    /// A server of which nothing is said.
+    /// Creates an unnamed server with default options.
     pub fn blank(place: Place) -> Self {
         Self {
             name: String::new(),
@@ -126,7 +128,7 @@ impl ServerLine {
         }
     }
 
-    /// The names of the servers that the line makes: one, or as many as its template says.
+    /// Returns the server's name, or all generated names for a `server-template`.
     pub fn names(&self) -> Vec<String> {
         match self.template {
             None => vec![self.name.clone()],
@@ -135,25 +137,26 @@ impl ServerLine {
     }
 }
 
-/// By what consistent hashing knows a server (manual 5.2 "hash-key").
+/// Server property that determines its position in the consistent hash ring (manual 5.2
+/// "hash-key").
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum HashKey {
-    /// The id.
+    /// The server's numeric ID.
     #[default]
     Id,
-    /// The address.
+    /// The server's IP address.
     Addr,
-    /// The address and port.
+    /// The server's IP address and port.
     AddrPort,
 }
 
-/// `source` (manual 4.2 and 5.2).
+/// A `source` setting: the local address of connections to servers (manual 4.2 and 5.2).
 #[derive(Clone, Debug)]
 pub struct Source {
-    /// The address to connect from, port range included.
+    /// Local address to bind to, with an optional port range.
     pub address: Address,
-    /// `usesrc` and its words.
+    /// Arguments of `usesrc`, which selects the source address for transparent proxying.
     pub usesrc: Option<Vec<String>>,
-    /// `interface`.
+    /// `interface`: network interface to which the socket is bound.
     pub interface: Option<String>,
 }

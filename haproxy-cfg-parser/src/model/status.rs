@@ -1,23 +1,23 @@
-//! Sets of HTTP statuses (`http-err-codes`, `http-fail-codes`).
+//! Sets of HTTP status codes (`http-err-codes`, `http-fail-codes`).
 
 use std::ops::RangeInclusive;
 
-/// Statuses from 100 to 599, a bit each.
+/// A bit set of the HTTP status codes from 100 to 599.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StatusSet([u64; 8]);
 
-/// Every status that may be in a set.
+/// Range of status codes that a `StatusSet` can hold.
 pub const STATUSES: RangeInclusive<u16> = 100..=599;
 
 impl StatusSet {
-    /// A set of some ranges.
+    /// Creates a set that contains the given ranges.
     pub fn of(ranges: impl IntoIterator<Item = RangeInclusive<u16>>) -> Self {
         let mut set = Self::default();
         ranges.into_iter().for_each(|range| set.change(range, true));
         set
     }
 
-    /// Adds a range, or takes it out.
+    /// Adds the range to the set if `add` is true, and removes it otherwise.
     pub fn change(&mut self, range: RangeInclusive<u16>, add: bool) {
         for status in range.filter(|status| STATUSES.contains(status)) {
             let bit = status - STATUSES.start();
@@ -29,7 +29,7 @@ impl StatusSet {
         }
     }
 
-    /// True for a status of the set.
+    /// Returns true if the set contains `status`.
     #[inline]
     pub fn contains(&self, status: u16) -> bool {
         let Some(bit) = status.checked_sub(*STATUSES.start()) else { return false };
@@ -37,12 +37,12 @@ impl StatusSet {
     }
 }
 
-/// Which statuses count as a client's errors, and which as a server's failures.
+/// Status codes that stick tables count as client errors and as server failures.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StatusCodes {
-    /// `http-err-codes`.
+    /// `http-err-codes`: codes counted as client errors.
     pub errors: StatusSet,
-    /// `http-fail-codes`.
+    /// `http-fail-codes`: codes counted as server failures.
     pub failures: StatusSet,
 }
 
@@ -50,7 +50,7 @@ impl Default for StatusCodes {
     fn default() -> Self {
         Self {
             errors: StatusSet::of([400..=499]),
-            // Clients cause 501 and 505.
+            // 501 and 505 are excluded because clients can trigger them.
             failures: StatusSet::of([500..=500, 502..=504, 506..=599]),
         }
     }

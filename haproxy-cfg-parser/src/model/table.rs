@@ -1,42 +1,44 @@
-//! Stick tables, and rules that remember servers in them (manual 4.2 "stick-table", "stick match").
+//! Stick tables and the `stick` rules that use them for persistence (manual 4.2 "stick-table",
+//! "stick match").
 
 use super::{Condition, Expr, Place};
 use std::time::Duration;
 
-/// A `stick-table` line, or a `table` of a `peers` section.
+/// A `stick-table` line, or a `table` line of a `peers` section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StickTable {
-    /// The name by which rules know the table: its proxy's, or `PEERS/NAME`.
+    /// Name by which rules reference the table: the proxy's name, or `PEERS/NAME`.
     pub name: String,
-    /// `type`.
+    /// `type`: type of the keys.
     pub key: KeyType,
-    /// `len`: the longest key, in bytes.
+    /// `len`: maximum key length, in bytes.
     pub length: usize,
-    /// `size`: the most entries.
+    /// `size`: maximum number of entries.
     pub size: u64,
-    /// `expire`; none: entries stay until there is no room.
+    /// `expire`: lifetime of an unused entry. If `None`, entries are only evicted when the table is
+    /// full.
     pub expire: Option<Duration>,
-    /// `nopurge`: a full table takes no new keys.
+    /// `nopurge`: reject new keys instead of evicting old ones when the table is full.
     pub nopurge: bool,
-    /// `recv-only`: peers are told nothing.
+    /// `recv-only`: receive updates from peers but do not send any.
     pub recv_only: bool,
-    /// `peers`.
+    /// `peers`: name of the section with which the table is replicated.
     pub peers: Option<String>,
-    /// `write-to`.
+    /// `write-to`: table that also receives the updates from peers.
     pub write_to: Option<String>,
-    /// `cluster`: all nodes of the cluster count in it. No word of HAProxy's.
+    /// `cluster`: aggregate the counters of all cluster nodes. This is an lb extension.
     pub cluster: bool,
-    /// `srvkey addr`: servers are remembered by their addresses instead of their names.
+    /// `srvkey addr`: identify servers by address instead of by name.
     pub by_address: bool,
-    /// `brates-factor`: rates of bytes are counted in units of so many.
+    /// `brates-factor`: unit, in bytes, in which byte rates are counted.
     pub brates_factor: u32,
-    /// `store`, in the order of the line.
+    /// Data types listed by `store`, in order.
     pub store: Vec<Stored>,
-    /// Where.
+    /// Location of the line that declares the table.
     pub place: Place,
 }
 
-/// What the keys of a table are.
+/// Key type of a stick table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyType {
     /// IPv4 addresses.
@@ -45,17 +47,17 @@ pub enum KeyType {
     Ipv6,
     /// 32-bit integers.
     Integer,
-    /// Texts.
+    /// Strings of up to `len` bytes.
     String,
-    /// Blocks of bytes, all of one length.
+    /// Fixed-length binary blocks.
     Binary,
 }
 
 impl KeyType {
-    /// Every type.
+    /// All key types.
     pub const ALL: [Self; 5] = [Self::Ip, Self::Ipv6, Self::Integer, Self::String, Self::Binary];
 
-    /// The word after `type`.
+    /// Returns the name used for this key type in the `type` option.
     pub fn name(self) -> &'static str {
         match self {
             Self::Ip => "ip",
@@ -67,41 +69,41 @@ impl KeyType {
     }
 }
 
-/// An item of `store`.
+/// A data type stored in each stick table entry (an item of `store`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stored {
-    /// The name.
+    /// Name of the data type, e.g. `conn_rate`.
     pub name: &'static str,
-    /// How many there are: 1 but for arrays.
+    /// Number of array elements; 1 for scalar data types.
     pub count: u32,
-    /// The period of a rate; zero for what is none.
+    /// Period over which a rate is measured; zero if the data type is not a rate.
     pub period: Duration,
 }
 
 /// A `stick match`, `stick on` or `stick store-...` line.
 #[derive(Clone, Debug)]
 pub struct StickRule {
-    /// The word after `stick`.
+    /// Whether the rule looks up a server, stores one, or both.
     pub kind: StickKind,
-    /// What gives the key.
+    /// Expression that produces the table key.
     pub key: Expr,
-    /// The table; none: the backend's own.
+    /// Name of the table; `None` selects the backend's own table.
     pub table: Option<String>,
-    /// When.
+    /// Condition under which the rule applies; `None` means always.
     pub condition: Option<Condition>,
-    /// Where.
+    /// Location of the rule.
     pub place: Place,
 }
 
-/// What a `stick` line does.
+/// Operation performed by a `stick` rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StickKind {
-    /// `match`: finds the server of a key.
+    /// `match`: looks up the server stored for a key.
     Match,
-    /// `on`: finds it, and remembers the one that a request without any goes to.
+    /// `on`: combines `match` and `store-request`.
     On,
-    /// `store-request`: remembers the server by a key of the request.
+    /// `store-request`: stores the selected server under a key taken from the request.
     StoreRequest,
-    /// `store-response`: remembers it by a key of the response.
+    /// `store-response`: stores the selected server under a key taken from the response.
     StoreResponse,
 }

@@ -1,34 +1,35 @@
-//! Which keywords a configuration uses, and where: so that the engine can refuse what it does not act on.
+//! Records where each keyword is used, so that the engine can reject keywords it does not
+//! implement.
 
 use super::Place;
 use std::collections::HashMap;
 use std::fmt;
 use std::sync::Arc;
 
-/// A keyword, in the class of tables that it belongs to, and in a kind of section.
+/// A keyword, qualified by its class and by the kind of section in which it is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Word {
-    /// Which table the keyword stands in.
+    /// Class of the keyword, such as `bind` option or sample fetch.
     pub class: Class,
     /// The keyword's canonical name, e.g. `option httplog`, `timeout client`, `http-request set-header`, `weight`, `req.hdr`.
     pub name: &'static str,
-    /// The section kind it was used in, e.g. `frontend`.
+    /// Kind of the section in which the keyword is used, e.g. `frontend`.
     pub section: &'static str,
 }
 
-/// A use of a keyword.
+/// One occurrence of a keyword in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Use {
-    /// Which.
+    /// Keyword that is used.
     pub word: Word,
-    /// Where.
+    /// Location of the line that uses the keyword.
     pub place: Place,
 }
 
-/// The tables of keywords; their names are those of `-dK<class>`.
+/// Class of a keyword. The names match those of `-dK<class>`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Class {
-    /// A whole section, e.g. `resolvers`.
+    /// A section keyword, e.g. `resolvers`.
     Section,
     /// A keyword at the start of a line.
     Keyword,
@@ -42,15 +43,19 @@ pub enum Class {
     Fetch,
     /// A converter.
     Converter,
-    /// An ACL matcher or flag.
+    /// An ACL match method or flag.
     Matcher,
 }
 
-/// All uses in the order of their lines. A large file has few words and many uses: a use is three numbers.
+/// All keyword uses, in configuration order.
+///
+/// A large configuration has few distinct keywords but many uses, so each use is stored as three
+/// integers.
 #[derive(Clone, Default)]
 pub struct Uses {
     words: Vec<Word>,
-    /// Their numbers, by class and by where name and section stand in memory, which is quicker to hash than they are.
+    /// Index into `words`, keyed by class and by the addresses of the name and section strings,
+    /// which are faster to hash than their content.
     numbers: HashMap<(Class, usize, usize), u32>,
     files: Vec<Arc<str>>,
     uses: Vec<Numbers>,
@@ -64,7 +69,7 @@ struct Numbers {
 }
 
 impl Uses {
-    /// Adds one; a word that a line has twice is one use.
+    /// Records a use. Repeated uses of a keyword on the same line count once.
     pub(crate) fn add(&mut self, word: Word, place: &Place) {
         let words = &mut self.words;
         let key = (word.class, word.name.as_ptr() as usize, word.section.as_ptr() as usize);
@@ -86,17 +91,18 @@ impl Uses {
         }
     }
 
-    /// How many there are.
+    /// Returns the number of recorded uses.
     pub(crate) fn len(&self) -> usize {
         self.uses.len()
     }
 
-    /// Forgets all but the first `count`.
+    /// Discards all uses after the first `count`.
     pub(crate) fn truncate(&mut self, count: usize) {
         self.uses.truncate(count);
     }
 
-    /// The uses of words for which `wanted` holds; it is asked once for each word.
+    /// Returns the uses of keywords that satisfy `wanted`, which is called once per keyword rather
+    /// than per use.
     pub fn of(&self, wanted: impl Fn(&Word) -> bool) -> impl Iterator<Item = Use> {
         let wanted: Vec<bool> = self.words.iter().map(wanted).collect();
         let any = wanted.contains(&true);
@@ -108,7 +114,7 @@ impl Uses {
         })
     }
 
-    /// The first use of a word for which `wanted` holds.
+    /// Returns the first use of a keyword that satisfies `wanted`.
     pub fn first(&self, wanted: impl Fn(&Word) -> bool) -> Option<Use> {
         self.of(wanted).next()
     }
