@@ -1,4 +1,4 @@
-//! Host names of servers, which must have an address when the process starts (manual 5.2 "init-addr").
+//! Checks that server host names resolve at start-up (manual 5.2, `init-addr`).
 
 use super::names::alert;
 use crate::context::Cx;
@@ -6,14 +6,14 @@ use crate::model::{Address, Host, Proxy, ServerLine};
 use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 
-/// Servers whose names have no address.
+/// Reports servers whose host name does not resolve.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut asked: HashMap<&str, bool> = HashMap::new();
     let mut findings = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {
         for server in &proxy.servers {
             let Address::Inet { host: Host::Name(host), .. } = &server.address else { continue };
-            // A name of a service is for the name servers alone.
+            // SRV names are only resolved at run time, through the `resolvers` section.
             let service = host.starts_with('_') && server.resolve.resolvers.is_some();
             if service || may_wait(server) || *asked.entry(host).or_insert_with(|| cx.resolves(host)) {
                 continue;
@@ -28,7 +28,7 @@ pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     findings
 }
 
-/// `init-addr` names something that needs no resolver.
+/// Returns true if `init-addr` lists a fallback that needs no DNS lookup (`none` or an IP address).
 fn may_wait(server: &ServerLine) -> bool {
     let methods = server.init_addr.as_deref().unwrap_or_default();
     methods.split(',').any(|method| !matches!(method, "" | "libc" | "last"))

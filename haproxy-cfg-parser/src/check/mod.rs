@@ -1,4 +1,5 @@
-//! What only the whole configuration shows: names that nothing defines, modes that do not fit.
+//! Checks that need the whole configuration, such as undefined references and incompatible proxy
+//! modes.
 
 mod hosts;
 mod modes;
@@ -15,9 +16,10 @@ use crate::Diagnostic;
 use crate::context::Cx;
 use crate::section::{acme, cache, fcgi_app, log_forward, mailers, peers, program, resolvers, ring};
 
-/// Checks the configuration that was read.
+/// Runs the whole-configuration checks, after all lines have been parsed.
 pub(crate) fn check(cx: &mut Cx<'_>) {
-    // Caches and rings are judged where their section ends.
+    // Cache and ring errors count as parse errors (with the `config : ` prefix), because HAProxy
+    // reports them at the end of the section.
     for finding in cache::check(cx).into_iter().chain(ring::check(cx)) {
         cx.push(finding);
     }
@@ -42,7 +44,7 @@ pub(crate) fn check(cx: &mut Cx<'_>) {
     }
 }
 
-/// What servers name and whom they follow.
+/// Checks the `resolvers` and `track` options of all servers.
 fn of_servers(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     let proxies = cx.config.proxies.iter().filter(|proxy| !proxy.disabled);
@@ -52,7 +54,7 @@ fn of_servers(cx: &Cx<'_>) -> Vec<Diagnostic> {
     findings
 }
 
-/// Ports of checks, and error pages.
+/// Checks health check ports and error page references.
 fn after_all(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     for proxy in cx.config.proxies.iter().filter(|proxy| !proxy.disabled) {

@@ -1,4 +1,4 @@
-//! What does not fit the mode of a proxy.
+//! Reports settings that are incompatible with a proxy's `mode`.
 
 use super::names::{self, Backends, alert};
 use super::proxies::{finding, title};
@@ -6,10 +6,10 @@ use crate::model::{Mode, Options, Proxy};
 use crate::section::keywords::{BE, BOTH, FE};
 use crate::{Diagnostic, Severity};
 
-/// Tells whether an option is on.
+/// Predicate that returns true if an option is enabled.
 type IsOn = fn(&Options) -> bool;
 
-/// Options that act on HTTP only, in HAProxy's order: name, who has them, and how to tell whether one is on.
+/// HTTP-only options in HAProxy's order, as (name, frontend/backend mask, predicate).
 const HTTP_OPTIONS: &[(&str, u8, IsOn)] = &[
     ("checkcache", BE, |options| kept(options, "option checkcache")),
     ("http-buffer-request", BOTH, |options| options.http_buffer_request),
@@ -26,19 +26,19 @@ const HTTP_OPTIONS: &[(&str, u8, IsOn)] = &[
     ("disable-h2-upgrade", FE, |options| kept(options, "option disable-h2-upgrade")),
 ];
 
-/// True for an option that is kept as written.
+/// Returns true if the option is in `others`, the list of options that have no field of their own.
 fn kept(options: &Options, name: &str) -> bool {
     options.others.iter().any(|other| other.0 == name)
 }
 
-/// Warns of each text whose condition is met.
+/// Adds a warning for each message whose flag is true.
 fn warn<const N: usize>(proxy: &Proxy, texts: [(bool, String); N], findings: &mut Vec<Diagnostic>) {
     for (_, text) in texts.into_iter().filter(|(met, _)| *met) {
         findings.push(finding(Severity::Warning, proxy, text, Some("add `mode http`")));
     }
 }
 
-/// Keywords of HTTP that a proxy without it passes over.
+/// Warns that `cookie` and layer 7 `balance` algorithms are ignored in a non-HTTP proxy.
 pub(super) fn ignored(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     if proxy.mode == Mode::Http {
         return;
@@ -57,7 +57,7 @@ pub(super) fn ignored(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     warn(proxy, texts, findings);
 }
 
-/// Rules, options and formats of HTTP in a proxy without it.
+/// Warns about HTTP rules, HTTP options and server cookies in a non-HTTP proxy.
 pub(super) fn unfit(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
     if proxy.mode == Mode::Http {
         return;
@@ -106,7 +106,7 @@ fn rules_and_options(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Options that name the client to servers of HTTP.
+/// Warns about `option forwarded`, `forwardfor` and `originalto` in a non-HTTP proxy.
 pub(super) fn addresses(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
     if proxy.mode == Mode::Http || names::upgrades(proxy, backends) {
         return;
@@ -121,7 +121,7 @@ pub(super) fn addresses(proxy: &Proxy, backends: &Backends<'_>, findings: &mut V
     warn(proxy, texts, findings);
 }
 
-/// `proto` of listening addresses and servers.
+/// Checks that the `proto` of each `bind` and `server` line is usable in the proxy's mode.
 pub(super) fn protocols(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let usable = |name: &str, listens: bool| match proxy.mode {
         Mode::Http => matches!(name, "h1" | "h2" | "quic") || name == "fcgi" && !listens || name == "spop",

@@ -1,4 +1,5 @@
-//! Names that rules and servers refer to: backends, servers, tables, resolvers.
+//! Checks that the backends, servers, stick tables and resolvers referenced by rules and servers
+//! exist.
 
 use crate::context::Cx;
 use crate::model::{
@@ -11,13 +12,13 @@ use std::sync::Arc;
 /// Backends by name.
 pub(super) type Backends<'c> = HashMap<&'c str, &'c Proxy>;
 
-/// The backends of a configuration.
+/// Indexes the configuration's backends by name.
 pub(super) fn backends<'c>(cx: &'c Cx<'_>) -> Backends<'c> {
     let backends = cx.config.proxies.iter().filter(|proxy| proxy.kind.is_backend());
     backends.map(|proxy| (proxy.name.as_str(), proxy)).collect()
 }
 
-/// What the rules of a proxy name that is defined nowhere.
+/// Reports undefined or unusable references in a proxy's rules.
 pub(super) fn check(cx: &Cx<'_>, proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
     if proxy.kind.is_frontend() {
         targets(proxy, backends, findings);
@@ -80,13 +81,13 @@ fn targets(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic
     }
 }
 
-/// The text of a format that prints always the same.
+/// Returns the text of a log format that consists only of literals, or `None` if it is dynamic.
 fn fixed(format: &LogFormat) -> Option<String> {
     let text = |part: &FormatPart| if let FormatPart::Text(text) = part { Some(text.clone()) } else { None };
     format.parts.iter().map(text).collect()
 }
 
-/// Servers that get nothing, since everything goes to another proxy.
+/// Warns if a proxy's own servers are never used because `default_backend` takes precedence.
 fn idle_servers(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
     let Some((name, place)) = &proxy.default_backend else { return };
     let other = |backend: &&Proxy| !std::ptr::eq(*backend, proxy) && fits(proxy, backend);
@@ -101,12 +102,14 @@ fn idle_servers(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagn
     findings.push(Diagnostic { severity: Severity::Warning, ..alert(place, text) });
 }
 
-/// A proxy may send to a backend of its mode, and a TCP one to one of HTTP.
+/// Returns true if `proxy` may route to `backend`: their modes match, or a TCP proxy routes to an
+/// HTTP backend.
 fn fits(proxy: &Proxy, backend: &Proxy) -> bool {
     proxy.mode == backend.mode || (proxy.mode, backend.mode) == (Mode::Tcp, Mode::Http)
 }
 
-/// True if connections of a TCP proxy may go on as HTTP: where they go to, or by a rule of its own.
+/// Returns true if a TCP frontend may upgrade connections to HTTP, through an HTTP backend or a
+/// `switch-mode` rule.
 pub(super) fn upgrades(proxy: &Proxy, backends: &Backends<'_>) -> bool {
     let is_http = |name: &str| backends.get(name).is_some_and(|backend| backend.mode == Mode::Http);
     proxy.kind.is_frontend()
@@ -114,13 +117,15 @@ pub(super) fn upgrades(proxy: &Proxy, backends: &Backends<'_>) -> bool {
         && (leads_to(proxy, is_http) || switches(proxy).is_some())
 }
 
-/// The proxy may send to such a backend.
+/// Returns true if the proxy may route to a backend whose name satisfies the predicate. A dynamic
+/// `use_backend` always counts.
 fn leads_to(proxy: &Proxy, is_such: impl Fn(&str) -> bool) -> bool {
     proxy.default_backend.as_ref().is_some_and(|(name, _)| is_such(name))
         || proxy.use_backend.iter().any(|rule| fixed(&rule.target).is_none_or(|name| is_such(&name)))
 }
 
-/// True if a proxy may have to do with requests: its mode is HTTP, or connections of it may go on as HTTP.
+/// Returns true if a proxy may process HTTP requests: it is in HTTP mode, or its connections may be
+/// upgraded to HTTP.
 pub fn may_serve_http(proxy: &Proxy, config: &Config) -> bool {
     let is_http = |name: &str| {
         config.proxies.iter().any(|one| one.kind.is_backend() && one.mode == Mode::Http && one.name == name)
@@ -130,13 +135,14 @@ pub fn may_serve_http(proxy: &Proxy, config: &Config) -> bool {
         || proxy.kind.is_frontend() && proxy.mode == Mode::Tcp && leads_to(proxy, is_http)
 }
 
-/// The rule that makes HTTP of a connection; one of a defaults section does not count.
+/// Returns the proxy's first `switch-mode` rule, ignoring rules inherited from a `defaults`
+/// section.
 fn switches(proxy: &Proxy) -> Option<&Rule> {
     let own = |rule: &&Rule| rule.place.file == proxy.place.file && rule.place.line > proxy.place.line;
     proxy.tcp_request_content.iter().filter(own).find(|rule| rule.action.name == "switch-mode")
 }
 
-/// HTTP that could only go to servers of TCP.
+/// Warns about `switch-mode http` in a proxy that can only route to its own TCP servers.
 fn stranded(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let elsewhere = proxy.default_backend.is_some() || !proxy.use_backend.is_empty();
     if proxy.mode != Mode::Tcp || proxy.servers.is_empty() || elsewhere || !proxy.kind.is_frontend() {
@@ -151,7 +157,7 @@ fn stranded(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Servers that `use-server` names.
+/// Checks that the servers named by `use-server` rules exist.
 fn servers(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     for rule in &proxy.use_server {
         let [FormatPart::Text(name)] = &rule.target.parts[..] else { continue };
@@ -165,7 +171,8 @@ fn servers(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// True if a proxy has the server, by its own name or by a template's.
+/// Returns true if the proxy has a server with this name, including servers generated by
+/// `server-template`.
 pub(super) fn has_server(proxy: &Proxy, name: &str) -> bool {
     proxy.servers.iter().any(|server| match server.template {
         None => server.name == name,
@@ -176,7 +183,7 @@ pub(super) fn has_server(proxy: &Proxy, name: &str) -> bool {
     })
 }
 
-/// Sections of name servers that servers name.
+/// Checks that the `resolvers` sections referenced by servers exist.
 pub(super) fn resolvers(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     for server in &proxy.servers {
         let Some(name) = &server.resolve.resolvers else { continue };
@@ -192,7 +199,7 @@ pub(super) fn resolvers(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnosti
     }
 }
 
-/// Sections of name servers that `do-resolve` names.
+/// Checks that the `resolvers` sections referenced by `do-resolve` actions exist.
 fn resolvers_of_rules(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let rules = proxy.tcp_request_content.iter().chain(&proxy.http_request);
     for rule in rules.filter(|rule| rule.action.name == "do-resolve") {
@@ -206,7 +213,7 @@ fn resolvers_of_rules(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>
     }
 }
 
-/// Servers that servers track.
+/// Checks that the servers referenced by `track` exist.
 pub(super) fn tracked(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec<Diagnostic>) {
     for server in &proxy.servers {
         let Some(name) = &server.check.track else { continue };
@@ -230,7 +237,8 @@ pub(super) fn tracked(proxy: &Proxy, backends: &Backends<'_>, findings: &mut Vec
     }
 }
 
-/// Tables that rules of a `defaults` section track keys in: without a name they mean one of the section, which has none.
+/// Checks the stick tables referenced by rules in `defaults` sections. A rule without a table name
+/// refers to the section's own table, which cannot exist.
 pub(super) fn defaults_tables(cx: &Cx<'_>, findings: &mut Vec<Diagnostic>) {
     for section in &cx.config.defaults {
         let named = Proxy { name: section.name.clone(), ..Proxy::clone(&section.base) };
@@ -238,7 +246,8 @@ pub(super) fn defaults_tables(cx: &Cx<'_>, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Tables that `stick` and `track-sc` name, and peers that a table names.
+/// Checks that the tables referenced by `stick` and `track-sc` rules, and the `peers` section of
+/// `stick-table`, exist.
 fn tables(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let exists = |table: &str| cx.named.contains(&("table", table.to_owned()));
     let owner = &proxy.name;
@@ -277,18 +286,18 @@ fn tables(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// The word after `key`.
+/// Returns the word that follows `key`.
 fn word_after<'w>(words: &'w [String], key: &str) -> Option<&'w str> {
     let at = words.iter().position(|word| word == key)?;
     words.get(at + 1).map(String::as_str)
 }
 
-/// The value of an action's argument `key`.
+/// Returns the value of the action's named argument `key`.
 fn keyed<'r>(rule: &'r Rule, key: &str) -> Option<&'r ActionArg> {
     rule.action.args.iter().find_map(|arg| arg.keyed(key))
 }
 
-/// Slots that `capture ... id` names.
+/// Checks that the slots referenced by `capture ... id` rules are declared.
 fn captures(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     if !proxy.kind.is_frontend() {
         return;
@@ -311,7 +320,7 @@ fn captures(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// `http-errors` sections that proxies and rules name, and statuses that they lack.
+/// Checks that referenced `http-errors` sections exist and define the required status codes.
 pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let owner = &proxy.name;
     let set = |name: &str| cx.config.http_errors.iter().find(|set| set.name == name);
@@ -359,7 +368,7 @@ pub(super) fn error_pages(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnos
     }
 }
 
-/// Caches that `cache-use`, `cache-store` and filters name.
+/// Checks that the caches referenced by `cache-use`, `cache-store` and `filter cache` exist.
 pub(super) fn caches(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let title = format!("{} '{}'", proxy.kind.title(), proxy.name);
     let mut named = |name: &str, place: &Place| {

@@ -1,4 +1,4 @@
-//! Each proxy by itself: listening addresses, timeouts, logs.
+//! Per-proxy checks, such as missing `bind` lines, timeouts and log targets.
 
 use super::{modes, names, references, servers, tls};
 use crate::context::{Cx, FORMATS, Turn};
@@ -9,7 +9,8 @@ use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 use std::time::Duration;
 
-/// What is missing from proxies, does not fit their mode, or names nothing; in HAProxy's order.
+/// Reports each proxy's missing settings, mode conflicts and undefined references, in the same
+/// order as HAProxy.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     let backends = names::backends(cx);
@@ -72,7 +73,7 @@ pub(super) fn finding(severity: Severity, proxy: &Proxy, message: String, help: 
     }
 }
 
-/// `frontend 'web'`, as messages name it.
+/// Formats the proxy as diagnostics refer to it, e.g. `frontend 'web'`.
 pub(super) fn title(proxy: &Proxy) -> String {
     format!("{} '{}'", proxy.kind.title(), proxy.name)
 }
@@ -88,10 +89,11 @@ fn listening(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
 
 fn timeouts(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let timeouts = &proxy.timeouts;
-    // Zero is none.
+    // A zero timeout counts as unset.
     let given = |time: Option<Duration>| time.filter(|time| !time.is_zero());
     let client = proxy.kind.is_frontend() && given(timeouts.client).is_none();
-    // Without HTTP a tunnel is all that there is.
+    // Outside HTTP mode every connection is a tunnel, so `timeout tunnel` can replace
+    // `timeout server`.
     let server = given(timeouts.server).or(given(timeouts.tunnel).filter(|_| proxy.mode != Mode::Http));
     let server = proxy.kind.is_backend()
         && !proxy.servers.is_empty()
@@ -107,7 +109,7 @@ fn timeouts(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// A cookie of which more is wanted than is kept.
+/// Warns if the `capture cookie` length exceeds `tune.http.cookielen`.
 fn captured(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let most = cx.config.global.tune.http_cookielen.unwrap_or(63);
     let longer = |capture: &Capture| u64::from(capture.len) > most as u64;
@@ -117,7 +119,7 @@ fn captured(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// An address beside balancing.
+/// Warns that `dispatch` is ignored if `balance` is also set.
 fn dispatch(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     if proxy.kind.is_backend() && proxy.dispatch.is_some() && proxy.balance.is_some() {
         let text = format!("dispatch address of {} will be ignored in balance mode.", title(proxy));
@@ -125,11 +127,11 @@ fn dispatch(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// States of servers from a file that `global` does not name.
+/// Warns about `load-server-state-from-file global` without a global `server-state-file`.
 fn saved_states(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let global = proxy.load_server_state.as_deref() == Some("global");
     if proxy.kind.is_backend() && global && cx.config.global.server_state_file.is_none() {
-        // HAProxy calls a `listen` section a backend here.
+        // HAProxy's message uses the word "backend" even for a `listen` section.
         let text = format!(
             "backend '{}' configured to load server state file from global section 'server-state-file' directive. Unfortunately, 'server-state-file' is not set!",
             proxy.name
@@ -138,9 +140,9 @@ fn saved_states(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// A log format without anywhere to log.
+/// Warns if a frontend has a log format but no log target.
 fn logs(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
-    // `log global` stands for the targets of `global`, which may have none.
+    // `log global` refers to the targets of the `global` section, which may have none.
     let nowhere =
         proxy.logs.iter().all(|target| target.address.is_none() && cx.config.global.logs.is_empty());
     let options = &proxy.options;

@@ -1,4 +1,4 @@
-//! Names in arguments of fetches and converters that nothing defines.
+//! Checks that the objects named in fetch and converter arguments exist.
 
 use super::names::has_server;
 use crate::context::Cx;
@@ -8,7 +8,8 @@ use crate::model::Proxy;
 use crate::{Diagnostic, Severity};
 use std::collections::HashMap;
 
-/// The references that lead nowhere, by the proxy that they stand in; those of defaults sections by an empty name.
+/// Returns diagnostics for unresolved references, keyed by the name of the proxy that contains them
+/// (empty for `defaults` sections).
 pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Diagnostic>> {
     let mut proxies: HashMap<&str, Vec<&Proxy>> = HashMap::new();
     for proxy in &cx.config.proxies {
@@ -25,7 +26,8 @@ pub(super) fn check<'c>(cx: &'c Cx<'_>) -> HashMap<&'c str, Vec<Diagnostic>> {
 }
 
 fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Proxy>>) -> Option<Diagnostic> {
-    // A defaults section is of the kind of those who start from it; what nobody uses, nobody judges.
+    // A `defaults` section takes its frontend/backend capabilities from the proxies that inherit
+    // from it. An unused one is not checked.
     let heirs = cx.heirs.get(&reference.proxy).filter(|_| reference.in_defaults);
     if reference.in_defaults && heirs.is_none() {
         return None;
@@ -85,7 +87,8 @@ fn missing(cx: &Cx<'_>, reference: &Reference, proxies: &HashMap<&str, Vec<&Prox
     Some(finding(reference, format!("unable to find {what}{comma} referenced in arg {number} of")))
 }
 
-/// The proxy itself is meant, and is of the other kind.
+/// Builds the error for an implicit reference to the current proxy when that proxy lacks the
+/// required frontend or backend capability.
 fn incapable(reference: &Reference, side: &str) -> Diagnostic {
     let Reference { proxy, index, .. } = reference;
     let mut finding = finding(reference, format!("proxy '{proxy}', referenced in arg {} of", index + 1));

@@ -1,4 +1,4 @@
-//! What servers say of each other and of their checks: numbers, tracking, ports, mailers.
+//! Checks server settings: health check ports, cookie values, `track` chains and email alerts.
 
 use super::names::alert;
 use crate::context::Cx;
@@ -10,12 +10,13 @@ fn title(proxy: &Proxy, server: &ServerLine) -> String {
     format!("[{}] : 'server {}/{}'", server.place, proxy.name, server.name)
 }
 
-/// True for an address that has a port where it needs one.
+/// Returns true if the address has a port or is of a family that needs none.
 fn has_port(address: &Address) -> bool {
     !matches!(address, Address::Inet { ports: (0, 0), offset: None, .. })
 }
 
-/// No address of a host: HAProxy asks nothing more of such a server.
+/// Returns true for an unspecified (wildcard) address. HAProxy does not require a check port for
+/// such a server.
 fn is_anywhere(address: &Address) -> bool {
     match address {
         Address::Inet { host: Host::Ip(ip), .. } => ip.is_unspecified(),
@@ -24,11 +25,12 @@ fn is_anywhere(address: &Address) -> bool {
     }
 }
 
-/// Checks need a port: the server's, their own, or that of each `connect`.
+/// Reports a health-checked server that has no port on its address, in its check options or on
+/// every `connect` rule.
 pub(super) fn ports(proxy: &Proxy, server: &ServerLine, findings: &mut Vec<Diagnostic>) {
     let check = &server.check;
     let own = check.port.is_some_and(|port| port != 0) || check.addr.as_ref().is_some_and(has_port);
-    // A name of a service brings its port.
+    // An SRV record supplies the port.
     let service = server.address_text.starts_with('_') && server.resolve.resolvers.is_some();
     if !check.enabled
         || check.track.is_some()
@@ -56,7 +58,7 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, findings: &mut Vec<Diagn
     if connects_first && steps.iter().all(knows_port) {
         return;
     }
-    // A check of steps connects first even where no line says so.
+    // A rule-based check starts with an implicit `connect` if it has no explicit one.
     let plain = matches!(proxy.checks.kind, CheckKind::Connect | CheckKind::External);
     let scripted = !plain && (!steps.is_empty() || !matches!(proxy.checks.kind, CheckKind::Tcp));
     let rule = if scripted { " nor tcp_check rule 'connect' with port information" } else { "" };
@@ -68,7 +70,7 @@ pub(super) fn ports(proxy: &Proxy, server: &ServerLine, findings: &mut Vec<Diagn
     });
 }
 
-/// Values of cookies that do not tell servers apart.
+/// Reports servers that reuse the cookie value of an earlier non-backup server.
 pub(super) fn cookies(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let mut known = HashSet::new();
     for server in proxy.servers.iter().filter(|_| proxy.kind.is_backend()) {
@@ -86,7 +88,8 @@ pub(super) fn cookies(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// `track`: no checks of its own, something to follow, and no circle.
+/// Checks that each `track` target has a health check, an agent check or its own `track`, and that
+/// tracking chains do not loop.
 pub(super) fn tracking(proxies: &[&Proxy], findings: &mut Vec<Diagnostic>) {
     type Key<'a> = (&'a str, &'a str);
     let mut servers: HashMap<Key<'_>, &ServerLine> = HashMap::new();
@@ -100,12 +103,13 @@ pub(super) fn tracking(proxies: &[&Proxy], findings: &mut Vec<Diagnostic>) {
             let Some(track) = &server.check.track else { continue };
             let own = (proxy.name.as_str(), server.name.as_str());
             let target = track.split_once('/').unwrap_or((proxy.name.as_str(), track));
-            // A name that is not there is said elsewhere, and one of a template's is found when it runs.
+            // Missing servers are reported by `names::tracked`; template servers are resolved at
+            // run time.
             let Some(tracked) = servers.get(&target) else { continue };
             let (backend, name) = target;
             let check = &tracked.check;
             let mut end = target;
-            // No longer than there are servers, should a circle not pass here.
+            // Bound the walk by the number of links, in case of a cycle that excludes this server.
             for _ in 0..follows.len() {
                 match follows.get(&end) {
                     Some(next) if end != own => end = *next,
@@ -130,7 +134,8 @@ pub(super) fn tracking(proxies: &[&Proxy], findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// `email-alert`: all of it or nothing, unless a line was wrong and the section is not `whole`.
+/// Checks that `email-alert` is fully configured and that its `mailers` section exists. Incomplete
+/// settings are only reported if the section had no parse errors.
 pub(super) fn mailers(cx: &Cx<'_>, proxy: &Proxy, whole: bool, findings: &mut Vec<Diagnostic>) {
     let mail = &proxy.email_alert;
     let (Some((name, place)), true, true) = (&mail.mailers, mail.from.is_some(), mail.to.is_some()) else {
@@ -149,7 +154,6 @@ pub(super) fn mailers(cx: &Cx<'_>, proxy: &Proxy, whole: bool, findings: &mut Ve
     }
 }
 
-/// A warning about a proxy.
 fn warning(place: &Place, message: String) -> Diagnostic {
     Diagnostic { severity: Severity::Warning, ..alert(place, message) }
 }

@@ -1,20 +1,21 @@
-//! TLS of listening addresses: certificates, and groups that the library knows.
+//! Checks the TLS settings of `bind` lines: certificates and curve names.
 
 use super::names::alert;
 use crate::language::group;
 use crate::model::{Bind, Proxy};
 use crate::{Diagnostic, Severity};
 
-/// Options that bring certificates.
+/// `bind` options that provide a certificate.
 const SOURCES: [&str; 4] = ["crt", "crt-list", "default-crt", "generate-certificates"];
 
-/// What is missing or unknown.
+/// Reports TLS `bind` lines that have no certificate or list unknown `curves`.
 pub(super) fn check(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let elsewhere = proxy.others.iter().any(|other| other.0 == "ssl-f-use");
     for bind in proxy.binds.iter().filter(|bind| bind.options.ssl) {
         let others = &bind.options.others;
         if !elsewhere && !others.iter().any(|other| SOURCES.contains(&other.0)) {
-            // Commands may bring certificates for names later; there is no other that could be shown.
+            // With `strict-sni` this is only a warning: no default certificate is needed, and the
+            // runtime API can add certificates later.
             let is_strict = others.iter().any(|other| other.0 == "strict-sni");
             let end = if is_strict { ", ssl connections will fail" } else { "" };
             let text = format!("no SSL certificate specified for {}{end} (use 'crt')", title(bind));
@@ -33,7 +34,7 @@ pub(super) fn check(proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// `bind ':443' at [file:line]`, as messages name it.
+/// Formats the `bind` line as diagnostics refer to it, e.g. `bind ':443' at [file:line]`.
 fn title(bind: &Bind) -> String {
     let addresses: Vec<&str> = bind.addresses.iter().map(|address| address.1.as_str()).collect();
     format!("bind '{}' at [{}]", addresses.join(","), bind.place)

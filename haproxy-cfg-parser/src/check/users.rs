@@ -1,10 +1,11 @@
-//! Users, their groups, and ACLs that name groups (manual 3.4, 7.3.6 "http_auth_group").
+//! Checks userlists and the ACLs that reference their groups (manual 3.4; 7.3.6,
+//! `http_auth_group`).
 
 use crate::context::Cx;
 use crate::model::{AclTest, Arg, Proxy, Test, Userlist};
 use crate::{Diagnostic, Severity};
 
-/// Names of users and groups that a list does not have.
+/// Reports references to users and groups that the userlist does not define.
 pub(super) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     for list in &cx.config.userlists {
@@ -40,7 +41,7 @@ fn has_group(list: &Userlist, name: &str) -> bool {
     list.groups.iter().any(|group| group.0 == name)
 }
 
-/// ACLs on groups that no list has.
+/// Reports `http_auth_group` ACLs that list no group or an undefined one.
 fn groups(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let mut look = |name: &str, test: &AclTest| {
         let ("http_auth_group", Some(Arg::Str(list))) = (test.expr.fetch.name, test.expr.fetch.args.first())

@@ -1,22 +1,22 @@
-//! ACLs of the section being read.
+//! Tracks the ACLs declared in the section being parsed.
 
 use std::collections::HashMap;
 
-/// The ACLs that a section has so far.
+/// ACLs declared so far in a section, by name.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Acls(HashMap<String, KnownAcl>);
 
-/// What a condition must know about an ACL.
+/// Information needed to check that an ACL can match where a condition uses it.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct KnownAcl {
-    /// Where one of its tests can be made.
+    /// Bit mask of the processing stages in which at least one of the ACL's fetches is available.
     pub(crate) reach: u32,
-    /// The fetch names of its tests.
+    /// Fetch name and stage mask of each of the ACL's lines.
     pub(crate) fetches: Vec<(String, u32)>,
 }
 
 impl Acls {
-    /// Notes one more line of an ACL.
+    /// Records an `acl` line, merging it with earlier lines of the same name.
     pub(crate) fn add(&mut self, name: &str, fetch: &str, reach: u32) {
         let known = self.0.entry(name.to_owned()).or_default();
         known.reach |= reach;

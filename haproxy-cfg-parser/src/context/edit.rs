@@ -1,16 +1,16 @@
-//! Changes that bring lines up to date.
+//! Edits that replace obsolete syntax in a configuration.
 
 /// A change to one line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Edit {
-    /// The bytes of a span become this text.
+    /// Replaces a byte range of the line with the given text.
     Replace((u32, u32), String),
-    /// The line acts no more: it becomes a comment.
+    /// Comments out a line that has no effect.
     Comment,
 }
 
 impl Edit {
-    /// Where it begins in its line.
+    /// Returns the byte offset in the line at which the edit starts.
     pub(crate) fn start(&self) -> u32 {
         match self {
             Self::Replace((start, _), _) => *start,

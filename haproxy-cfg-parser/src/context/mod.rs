@@ -1,4 +1,5 @@
-//! What parsing carries from line to line: the world, the environment, the findings, the result.
+//! Parser state carried from line to line: the environment, the diagnostics and the configuration
+//! built so far.
 
 mod acls;
 mod edit;
@@ -22,7 +23,7 @@ use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
-/// Which kinds of sections start from a `defaults` section.
+/// Capabilities (frontend, backend) of the proxies that inherit from a `defaults` section.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Heirs {
     pub(crate) frontend: bool,
@@ -40,56 +41,64 @@ pub(crate) struct Cx<'w> {
     pub(crate) expanded: usize,
     /// The mode and the argument of the last `default-path` line.
     pub(crate) default_path: Option<(String, String)>,
-    /// The line being read.
+    /// Location of the line being parsed.
     pub(crate) place: Place,
-    /// A section that is not `global` has begun: some keywords come too late.
+    /// Whether a section other than `global` has started. Some global keywords are invalid after
+    /// that point.
     pub(crate) after_global: bool,
-    /// The kind of the section being read, e.g. `frontend`.
+    /// Kind of the section being parsed, e.g. `frontend`.
     pub(crate) section: &'static str,
-    /// A Lua file was named: `lua.*` may stand for what it registers.
+    /// Whether a Lua file is loaded, in which case any `lua.*` name may be registered by the
+    /// script.
     pub(crate) lua: bool,
-    /// Kinds and names of sections other than proxies and userlists.
+    /// Kind and name of each declared object other than proxies and userlists, such as sections and
+    /// stick tables.
     pub(crate) named: HashSet<(&'static str, String)>,
-    /// Every proxy so far, by name.
+    /// Kinds and locations of the proxies declared so far, by name.
     pub(crate) proxies: HashMap<String, Vec<(ProxyKind, Place)>>,
-    /// Findings about a proxy, by its number, that come after all lines were read.
+    /// Diagnostics deferred until all lines are parsed, as (proxy index, reporting phase,
+    /// diagnostic).
     pub(crate) late: Vec<(usize, Turn, Diagnostic)>,
-    /// What expressions of the line belong to; see [`references::setting`].
+    /// Context that error messages give for expressions on the current line; see
+    /// [`references::setting`].
     pub(crate) setting: &'static str,
-    /// The proxy being read; empty in other sections and in defaults.
+    /// Name of the proxy being parsed; empty in `defaults` and other sections.
     pub(crate) proxy: String,
-    /// The defaults section being read, if it has a name.
+    /// Name of the `defaults` section being parsed; empty if it is anonymous.
     pub(crate) defaults: String,
-    /// The proxies that start from `defaults` sections, by the names of these; after the last line.
+    /// Capabilities of the proxies that inherit from each `defaults` section, by section name.
+    /// Filled in after the last line.
     pub(crate) heirs: HashMap<String, Heirs>,
-    /// Where they were named first.
+    /// Location of the first declaration of each (kind, name) pair.
     pub(crate) named_at: HashMap<(&'static str, String), Place>,
-    /// The name of the section being read, where it is no proxy.
+    /// Name of the section being parsed, if it is not a proxy.
     pub(crate) part: String,
-    /// The ACLs, where it has some.
+    /// ACLs declared so far in the current `fcgi-app` section.
     pub(crate) acls: Acls,
-    /// ACLs that expressions of the section may name.
+    /// ACLs of the current section that the `acl()` fetch may reference.
     pub(crate) named_acls: NamedAcls,
-    /// Where sections start that have a wrong line: what is missing from them is no finding of its own.
+    /// Start locations of sections that contain an invalid line. Missing settings are not reported
+    /// for these sections.
     pub(crate) broken: HashSet<Place>,
-    /// Proxies with a `bind` line that was wrong.
+    /// Names of proxies that have an invalid `bind` line.
     pub(crate) unbound: HashSet<String>,
-    /// What expressions name.
+    /// Objects named in fetch and converter arguments, resolved after parsing.
     pub(crate) references: Vec<Reference>,
-    /// How many processes `nbproc` asks for: threads stand for them.
+    /// Process count from `nbproc`, which is translated to a thread count.
     pub(crate) processes: u32,
-    /// `tune.stick-counters`.
+    /// Value of `tune.stick-counters`.
     pub(crate) stick_counters: i64,
-    /// `ssl-server-verify none` was said.
+    /// Whether `ssl-server-verify none` is set.
     pub(crate) server_verify_off: bool,
-    /// The words of each line, where they are asked for.
+    /// Normalised text of each line, collected only for `print`.
     pub(crate) words: Option<Vec<(Place, String)>>,
-    /// Lines that are written otherwise today.
+    /// Edits that replace obsolete syntax, applied by `modernise`.
     pub(crate) edits: Vec<(Place, Edit)>,
-    /// False once all lines were read: what is found then has no [`READING`] before it.
+    /// True while lines are being parsed; diagnostics get the [`READING`] prefix only during that
+    /// time.
     pub(crate) reading: bool,
     diagnostics: Vec<Diagnostic>,
-    /// How many of them are errors.
+    /// Number of diagnostics with severity `Alert`.
     errors: usize,
 }
 
@@ -146,19 +155,19 @@ impl<'w> Cx<'w> {
         (self.config, self.diagnostics)
     }
 
-    /// Ends a source that had so many errors before it.
+    /// Records `source` as invalid if the error count has grown beyond `errors_before`.
     pub(crate) fn end_of_source(&mut self, source: &Source, errors_before: usize) {
         if self.errors > errors_before {
             self.config.wrong_files.push((source.name.clone(), self.diagnostics.len()));
         }
     }
 
-    /// How many findings there are so far.
+    /// Returns the number of diagnostics so far.
     pub(crate) fn findings(&self) -> usize {
         self.diagnostics.len()
     }
 
-    /// Puts the findings from number `from` on before number `to`.
+    /// Moves the diagnostics from index `from` onwards to index `to`, ahead of those in between.
     pub(crate) fn bring_forward(&mut self, from: usize, to: usize) {
         let count = self.diagnostics.len().saturating_sub(from);
         if let Some(findings) = self.diagnostics.get_mut(to..) {
@@ -166,17 +175,17 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// How many errors there are so far.
+    /// Returns the number of errors so far.
     pub(crate) fn errors(&self) -> usize {
         self.errors
     }
 
-    /// `expose-experimental-directives` was said.
+    /// Returns true if `expose-experimental-directives` is set.
     pub(crate) fn experimental(&self) -> bool {
         self.config.uses.first(|word| word.name == "expose-experimental-directives").is_some()
     }
 
-    /// `parsing [file:line]`, the start of most messages.
+    /// Returns `parsing [file:line]`, the prefix of most messages.
     pub(crate) fn here(&self) -> String {
         format!("parsing [{}]", self.place)
     }
@@ -194,7 +203,7 @@ impl<'w> Cx<'w> {
         self.diagnostics.push(diagnostic);
     }
 
-    /// An error with its full text.
+    /// Reports an error on the current line, without adding a location prefix to `message`.
     pub(crate) fn alert(&mut self, message: String) {
         self.report(Severity::Alert, None, message);
     }
@@ -203,24 +212,25 @@ impl<'w> Cx<'w> {
         self.report(Severity::Alert, Some(span), message);
     }
 
-    /// An error about one word, with its full text.
+    /// Reports an error on word `index`, without adding a location prefix to `message`.
     pub(crate) fn alert_word(&mut self, args: &Args<'_>, index: usize, message: String) {
         self.report(Severity::Alert, args.span(index), message);
     }
 
-    /// An error about a word: `parsing [file:line] : TEXT`.
+    /// Reports an error on word `index` as `parsing [file:line] : TEXT`.
     pub(crate) fn wrong(&mut self, args: &Args<'_>, index: usize, text: impl AsRef<str>) {
         let message = format!("{} : {}", self.here(), text.as_ref());
         self.report(Severity::Alert, args.span(index).or_else(|| args.span(0)), message);
     }
 
-    /// A warning about a word: `parsing [file:line] : TEXT`.
+    /// Reports a warning on word `index` as `parsing [file:line] : TEXT`.
     pub(crate) fn warn(&mut self, args: &Args<'_>, index: usize, text: impl AsRef<str>) {
         let message = format!("{} : {}", self.here(), text.as_ref());
         self.report(Severity::Warning, args.span(index), message);
     }
 
-    /// A warning about a removed keyword: its first `count` words are written as `head` today, the others stay.
+    /// Warns about a removed keyword and records an edit that replaces the first `count` words with
+    /// `head`.
     pub(crate) fn outdated(&mut self, args: &Args<'_>, count: usize, text: impl AsRef<str>, head: &str) {
         let tail = lex::line(args.rest(count));
         self.outdated_line(args, text, format!("{head} {tail}").trim_end());
@@ -230,7 +240,7 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// A warning about what is written otherwise today: `modern`.
+    /// Warns about obsolete syntax and suggests `modern` as the replacement.
     pub(crate) fn outdated_line(&mut self, args: &Args<'_>, text: impl AsRef<str>, modern: &str) {
         let message = format!("{} : {}; please write '{modern}' instead.", self.here(), text.as_ref());
         self.push(Diagnostic {
@@ -242,19 +252,20 @@ impl<'w> Cx<'w> {
         });
     }
 
-    /// Notes that the line acts no more.
+    /// Records an edit that comments out the current line, which has no effect.
     pub(crate) fn obsolete(&mut self) {
         self.edits.push((self.place.clone(), Edit::Comment));
     }
 
-    /// Attaches advice to the latest finding.
+    /// Attaches help text to the most recent diagnostic.
     pub(crate) fn help(&mut self, help: String) {
         if let Some(last) = self.diagnostics.last_mut() {
             last.help = Some(help);
         }
     }
 
-    /// Where a name of a kind stood first; none, and it is noted, if that is here.
+    /// Returns the location of an earlier declaration of this kind and name. If there is none,
+    /// records the current line as the first.
     pub(crate) fn named_before(&mut self, kind: &'static str, name: &str) -> Option<Place> {
         match self.named_at.entry((kind, name.to_owned())) {
             Entry::Occupied(first) => Some(first.get().clone()),
@@ -265,7 +276,8 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// Notes the proxy that starts here; one of a kind is enough to find others of its name.
+    /// Records the proxy that starts on the current line. Duplicate detection only needs the first
+    /// proxy of each name and kind.
     pub(crate) fn declare(&mut self, kind: ProxyKind, name: &str) {
         let known = self.proxies.entry(name.to_owned()).or_default();
         if known.iter().all(|(other, _)| *other != kind) {
@@ -273,17 +285,18 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// Notes that a keyword of a table is used here.
+    /// Records that the current line uses a keyword, fetch, converter or other language element.
     pub(crate) fn uses(&mut self, class: Class, name: &'static str) {
         self.config.uses.add(Word { class, name, section: self.section }, &self.place);
     }
 
-    /// True, and an error, if there are words after number `last`.
+    /// Reports an error and returns true if the line has words after index `last`.
     pub(crate) fn too_many(&mut self, args: &Args<'_>, last: usize) -> bool {
         self.too_many_for(args, 1, last)
     }
 
-    /// Tells of too many words; the error names the first `named`.
+    /// Reports an error and returns true if the line has words after index `last`. The message
+    /// quotes the first `named` words as the keyword.
     pub(crate) fn too_many_for(&mut self, args: &Args<'_>, named: usize, last: usize) -> bool {
         if !args.has(last + 1) {
             return false;
@@ -294,7 +307,7 @@ impl<'w> Cx<'w> {
         true
     }
 
-    /// Warns about what follows a time's unit.
+    /// Warns about a stray character after the unit of a time value.
     pub(crate) fn trailing(&mut self, args: &Args<'_>, index: usize, rest: Option<char>) {
         if let Some(c) = rest {
             let text = args.get(index);
@@ -305,7 +318,8 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// Reads a time, with errors that name `what`.
+    /// Parses word `index` as a time with default unit `unit`. Error messages refer to the setting
+    /// as `what`.
     pub(crate) fn time(&mut self, args: &Args<'_>, index: usize, unit: &str, what: &str) -> Option<Duration> {
         let text = args.get(index);
         match value::time_and_rest(text, unit) {
@@ -324,7 +338,8 @@ impl<'w> Cx<'w> {
         }
     }
 
-    /// True if a host name may have an address: what no name can look like has none, the world knows the rest.
+    /// Returns true if `host` is a valid numeric address, or a well-formed host name that
+    /// `World::resolves` accepts.
     pub(crate) fn resolves(&self, host: &str) -> bool {
         if host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.') {
             return value::network(host).is_some();
@@ -333,7 +348,7 @@ impl<'w> Cx<'w> {
         host.chars().all(letter) && !host.contains("..") && self.world.resolves(host)
     }
 
-    /// Reads a file that the configuration names.
+    /// Reads a file referenced by the configuration, relative to the `default-path` directory.
     pub(crate) fn read(&self, path: &str) -> std::io::Result<Vec<u8>> {
         self.world.read(&self.config.global.default_directory(&self.place).join(path))
     }

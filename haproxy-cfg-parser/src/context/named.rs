@@ -1,18 +1,19 @@
-//! ACLs that expressions name by `acl([!]name,...)`: each stands above its use, and none asks for itself.
+//! Validates the `acl([!]name,...)` fetch: each ACL must be declared before use and must not
+//! reference itself.
 
 use crate::language::acl::PREDEFINED;
 use crate::model::{Arg, Call};
 use std::collections::{HashMap, HashSet};
 
-/// The ACLs of the section being read, each with those that its own lines name.
+/// Maps each ACL of the current section to the ACLs it references through the `acl()` fetch.
 #[derive(Debug, Default)]
 pub(crate) struct NamedAcls(HashMap<String, HashSet<String>>);
 
 impl NamedAcls {
-    /// Checks what a fetch names.
+    /// Checks the ACL names in an `acl()` fetch.
     ///
     /// # Errors
-    /// No ACL has one of the names so far.
+    /// Returns an error if one of the ACLs has not been declared yet.
     pub(crate) fn check(&self, fetch: &Call) -> Result<(), String> {
         let known = |name: &str| self.0.contains_key(name) || PREDEFINED.iter().any(|row| row.0 == name);
         match names(fetch).find(|name| !known(name)) {
@@ -21,15 +22,15 @@ impl NamedAcls {
         }
     }
 
-    /// Notes one more line of an ACL.
+    /// Records an `acl` line and the ACLs that its fetch references.
     ///
     /// # Errors
-    /// The ACL asks for itself, over others or at once.
+    /// Returns an error if the ACL references itself, directly or indirectly.
     pub(crate) fn add(&mut self, name: &str, fetch: &Call) -> Result<(), String> {
         let is_new = !self.0.contains_key(name);
         self.0.entry(name.to_owned()).or_default().extend(names(fetch).map(str::to_owned));
         if is_new {
-            // Nothing above names it.
+            // No earlier ACL can reference a new one, so there is no cycle.
             return Ok(());
         }
         let (mut seen, mut ahead) = (HashSet::new(), vec![name]);
@@ -47,7 +48,7 @@ impl NamedAcls {
     }
 }
 
-/// The names that a fetch asks for; none but of `acl`.
+/// Returns the ACL names referenced by an `acl()` fetch; empty for any other fetch.
 fn names(fetch: &Call) -> impl Iterator<Item = &str> {
     let args = if fetch.name == "acl" { fetch.args.as_slice() } else { &[] };
     args.iter().filter_map(|arg| match arg {

@@ -1,28 +1,30 @@
-//! What arguments of fetches and converters name: backends, servers, tables, userlists.
+//! Records the backends, servers, stick tables and userlists named in fetch and converter
+//! arguments.
 
 use super::{Args, Cx};
 use crate::language::{Param, Signature};
 use crate::model::{Arg, Place};
 
-/// An argument that names something, to be looked up when all lines were read.
+/// An argument that names another object, resolved after all lines are parsed.
 #[derive(Clone, Debug)]
 pub(crate) struct Reference {
     pub(crate) param: Param,
-    /// Empty: the proxy itself.
+    /// Name of the referenced object; empty for an implicit reference to the current proxy.
     pub(crate) name: String,
     pub(crate) index: usize,
     pub(crate) keyword: &'static str,
-    /// The fetch that starts its expression, unless it is an argument of the fetch itself.
+    /// For a converter argument, the fetch that starts the expression; `None` for a fetch argument.
     pub(crate) fetch: Option<&'static str>,
-    /// What the expression belongs to, e.g. `log-format string`; empty: an ACL.
+    /// Context of the expression for error messages, e.g. `log-format string`; empty for an ACL.
     pub(crate) setting: &'static str,
-    /// The proxy or defaults section that it stands in.
+    /// Name of the proxy or `defaults` section that contains the reference.
     pub(crate) proxy: String,
     pub(crate) in_defaults: bool,
     pub(crate) place: Place,
 }
 
-/// What expressions of a line belong to, in HAProxy's words; empty where it takes them for an ACL's.
+/// Returns HAProxy's description of the context of expressions on this line, or an empty string
+/// where HAProxy reports them as ACL expressions.
 pub(crate) fn setting(keyword: &str, args: &Args<'_>) -> &'static str {
     let words = keyword.split(' ').count();
     let action = args.get(words);
@@ -53,7 +55,8 @@ pub(crate) fn setting(keyword: &str, args: &Args<'_>) -> &'static str {
     }
 }
 
-/// Notes the arguments of a call that name something. `fetch` starts the expression of a converter.
+/// Records the arguments of a call that name other objects. For a converter, `fetch` is the fetch
+/// that starts the expression.
 pub(crate) fn note(
     cx: &mut Cx<'_>,
     setting: &'static str,
@@ -64,7 +67,8 @@ pub(crate) fn note(
 ) {
     let is_rule = |setting: &str| setting.starts_with("http-re") || setting.starts_with("tcp-re");
     let in_defaults = !cx.defaults.is_empty();
-    // What else defaults sections have is looked up where it is used, and `global` has no proxy.
+    // Of a `defaults` section, only rules are checked here; its other settings are resolved in the
+    // inheriting proxy. `global` has no proxy to resolve against.
     if cx.proxy.is_empty() && !(in_defaults && is_rule(cx.setting)) {
         return;
     }
@@ -76,7 +80,8 @@ pub(crate) fn note(
         let name = match args.get(index) {
             _ if !named => continue,
             Some(Arg::Str(name)) => name.clone(),
-            // `sc0_conn_cnt()` takes the table of the counter.
+            // An omitted optional argument is not a reference: `sc0_conn_cnt()` uses the counter's
+            // table.
             _ if index >= signature.required => continue,
             _ => String::new(),
         };

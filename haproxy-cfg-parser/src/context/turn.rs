@@ -1,31 +1,31 @@
-//! The order in which findings about a proxy are told.
+//! Ordering of deferred proxy diagnostics, so that they appear in the same order as in HAProxy.
 
-/// When a finding about a proxy is told that was made while its lines were read.
+/// Phase of the per-proxy checks in which a diagnostic deferred during parsing is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Turn {
-    /// A log option that does not fit the mode.
+    /// A log option that is incompatible with the proxy's mode.
     LogOption,
-    /// A `log-format` that cannot be read.
+    /// An invalid `log-format`.
     LogFormat,
-    /// A `log-format-sd` that cannot be read.
+    /// An invalid `log-format-sd`.
     LogFormatSd,
-    /// A `unique-id-format` that cannot be read.
+    /// An invalid `unique-id-format`.
     UniqueId,
-    /// An `error-log-format` that cannot be read.
+    /// An invalid `error-log-format`.
     ErrorLogFormat,
-    /// `http-check` rules that nothing turns on.
+    /// `http-check` rules without `option httpchk`.
     HttpCheck,
-    /// `tcp-check` rules that nothing turns on.
+    /// `tcp-check` rules without `option tcp-check`.
     TcpCheck,
-    /// Two servers of one name.
+    /// Duplicate server names.
     Servers,
-    /// A server whose certificate nothing can verify.
+    /// A TLS server without a CA to verify its certificate.
     Certificates,
-    /// Expressions of `option forwarded`.
+    /// An invalid expression in `option forwarded`.
     Forwarded,
 }
 
-/// Formats of a proxy, which HAProxy reads after all lines and in this order.
+/// A proxy's format strings, in the order in which HAProxy parses them after reading all lines.
 pub(crate) const FORMATS: [(&str, Turn); 4] = [
     ("log-format", Turn::LogFormat),
     ("log-format-sd", Turn::LogFormatSd),
