@@ -1,4 +1,4 @@
-//! What an ACL tests: a sample, flags, patterns (manual 7.1).
+//! Parses the test of an ACL: sample expression, flags and patterns (manual 7.1).
 
 use super::sample::{self, ExprError};
 use crate::Severity;
@@ -8,13 +8,14 @@ use crate::model::{AclTest, Class};
 use crate::raw;
 use crate::value;
 
-/// Parses `fetch flags patterns` of the `acl` line of a name, or of `{ }`; gives also where its fetch can stand.
+/// Parses the `fetch flags patterns` part of an `acl` line or anonymous `{ }` ACL. Also returns the
+/// mask of stages in which the fetch is available.
 pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(AclTest, u32), String> {
     let Some((text, rest)) = words.split_first() else {
         return Err("missing fetch method in ACL expression ''".into());
     };
     let keyword = acl::keyword(sample::name(text));
-    // Here, and only here, a comma may end the list of converters.
+    // Only ACL expressions allow a trailing comma after the converter list.
     let list = text.strip_suffix(',').filter(|list| !list.is_empty()).unwrap_or(text);
     let typed = sample::starting_with(cx, list, keyword.map(|row| row.0), "").map_err(|error| {
         let name = sample::name(text);
@@ -25,7 +26,8 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
             error => format!("{} in ACL expression '{text}'", error.into_text()),
         }
     })?;
-    // The matcher of a keyword such as `path_beg` holds for the keyword alone; behind converters the type decides.
+    // The implicit match method of a keyword such as `path_beg` only applies without converters;
+    // otherwise the output type selects the method.
     let matcher = keyword.and_then(|row| row.1).filter(|_| typed.expr.converters.is_empty());
     let mut test = AclTest {
         expr: typed.expr,
@@ -85,7 +87,7 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
             test.expr.fetch.name
         ));
     }
-    // Flags show that somebody thought of it.
+    // Any flag suppresses the warning, as it suggests that the empty pattern list is deliberate.
     if rest.is_empty() && typed.output != Type::Bool && test.matcher != Some("bool") {
         let message = format!(
             "parsing acl keyword '{text}' :\n  no pattern to match against were provided, so this ACL will never match.\n  \
@@ -108,20 +110,22 @@ pub(crate) fn acl_test(cx: &mut Cx<'_>, name: &str, words: &[&str]) -> Result<(A
     Ok((test, typed.reach))
 }
 
-/// Numbers, texts, addresses and the request's method are compared as what they are.
+/// Returns true if the sample has a default match method: booleans, integers, strings, addresses
+/// and the `method` fetch do.
 fn has_usual_matcher(output: Type, fetch: &str) -> bool {
     let plain = [Type::Bool, Type::Sint, Type::Str, Type::Addr, Type::Ipv4, Type::Ipv6];
     plain.contains(&output) || fetch == "method"
 }
 
-/// The predefined ACL of that name (manual 7.4).
+/// Parses the predefined ACL with this name, if there is one (manual 7.4).
 pub(crate) fn predefined(cx: &mut Cx<'_>, name: &str) -> Option<(AclTest, u32)> {
     let index = acl::PREDEFINED.binary_search_by(|row| row.0.cmp(name)).ok()?;
     let words: Vec<&str> = acl::PREDEFINED.get(index)?.1.split(' ').collect();
     acl_test(cx, name, &words).ok()
 }
 
-/// The patterns of a file: comments, blank lines and leading blanks dropped; of a map only the keys.
+/// Reads the patterns from a file, skipping comments, blank lines and leading whitespace. For a map
+/// file, returns only the keys.
 fn pattern_file(cx: &Cx<'_>, name: &str, map: bool) -> Result<Vec<String>, String> {
     let (optional, path) = match name.split_once('@') {
         Some(("virt", _)) => return Ok(Vec::new()),
@@ -141,7 +145,7 @@ fn pattern_file(cx: &Cx<'_>, name: &str, map: bool) -> Result<Vec<String>, Strin
     Ok(if map { lines.map(key).collect() } else { lines.collect() })
 }
 
-/// Checks the patterns that must be numbers or networks.
+/// Checks the syntax of IP address, regex, hexadecimal and integer patterns.
 fn patterns(cx: &Cx<'_>, test: &AclTest, output: Type) -> Result<(), String> {
     let kind = test.matcher.unwrap_or(match output {
         Type::Bool => "bool",
@@ -195,7 +199,8 @@ fn patterns(cx: &Cx<'_>, test: &AclTest, output: Type) -> Result<(), String> {
     Ok(())
 }
 
-/// A number, or two with a colon or a dash between; versions such as `1.1` count as numbers.
+/// Returns true for a number or a range separated by a colon or dash. Versions such as `1.1` count
+/// as numbers.
 fn is_range(text: &str) -> bool {
     let number = |text: &str| {
         let digits = text.strip_prefix('-').unwrap_or(text);

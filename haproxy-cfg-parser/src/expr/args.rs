@@ -1,10 +1,12 @@
-//! Arguments in parentheses: quotes and escapes of the second level, then types.
+//! Parses fetch and converter arguments: second-level quoting and escaping, then conversion to the
+//! expected types.
 
 use crate::language::{Param, Signature};
 use crate::model::{Arg, VarName};
 
-/// Cuts `(a,b)` off the start of `text`: the arguments with quotes and escapes undone, and what follows.
-/// None of them if `text` does not start with a parenthesis. Err: the arguments before an end without one.
+/// Splits a leading `(a,b)` off `text` and returns the unquoted arguments and the remaining text.
+/// The arguments are `None` if `text` does not start with a parenthesis. If the closing parenthesis
+/// is missing, the error holds the arguments read so far.
 pub(super) fn split(text: &str) -> Result<(Option<Vec<String>>, &str), Vec<String>> {
     let Some(inside) = text.strip_prefix('(') else { return Ok((None, text)) };
     let mut args = Vec::new();
@@ -26,7 +28,7 @@ pub(super) fn split(text: &str) -> Result<(Option<Vec<String>>, &str), Vec<Strin
             (',', None) => args.push(std::mem::take(&mut current)),
             (')', None) => {
                 args.push(current);
-                // `f()` has no argument at all.
+                // `f()` has zero arguments rather than one empty argument.
                 if matches!(&args[..], [only] if only.is_empty()) {
                     args.clear();
                 }
@@ -39,17 +41,17 @@ pub(super) fn split(text: &str) -> Result<(Option<Vec<String>>, &str), Vec<Strin
     Err(args)
 }
 
-/// Faults of arguments.
+/// An invalid fetch or converter argument.
 pub(super) enum Wrong {
-    /// The argument of this number, from 1, and why.
+    /// Position of the invalid argument (starting at 1) and the reason.
     Argument(usize, String),
-    /// A text is no variable's name, and why.
+    /// An invalid variable name and the reason.
     Variable(String, String),
-    /// A text is neither a number nor a variable's name.
+    /// An argument that is neither an integer nor a variable name.
     NumberOrVariable,
 }
 
-/// Turns texts into the types of a signature.
+/// Converts argument strings to the types that `signature` requires.
 pub(super) fn typed(signature: &Signature, texts: &[String]) -> Result<Vec<Arg>, Wrong> {
     let nothing = [String::new()];
     let texts = if texts.is_empty() && signature.required > 0 { &nothing[..] } else { texts };
@@ -108,7 +110,7 @@ fn one(param: Param, text: &str, index: usize) -> Result<Arg, String> {
             }
             Arg::Str(text.into())
         }
-        // Variables are read before.
+        // Variable names are handled by the caller, `typed`.
         Param::Variable
         | Param::NumberOrVariable
         | Param::Str

@@ -5,8 +5,8 @@ use crate::context::{Acls, Cx, KnownAcl};
 use crate::language::reach::Stage;
 use crate::model::{Condition, Term, Test};
 
-/// Parses the words from `if` or `unless` on. `stages` is where the rule is evaluated: an ACL that can
-/// never match there draws a warning.
+/// Parses a condition, starting at its `if` or `unless` word. Warns about ACLs that can never match
+/// in `stages`, the stages in which the rule is evaluated.
 pub(crate) fn condition(
     cx: &mut Cx<'_>,
     acls: &Acls,
@@ -19,7 +19,7 @@ pub(crate) fn condition(
     let mut index = 0;
     let mask = stages.iter().fold(0, |mask, stage| mask | stage.bit());
     let place = stages.first().map_or("", |stage| stage.name());
-    // Rules on contents are named once more.
+    // For `tcp-*` rules, the warning also names the rule set.
     let ruleset =
         place.find("tcp-").and_then(|at| place.get(at..)).and_then(|name| name.strip_suffix(" rule"));
     let within = ruleset.map(|name| format!(" in '{name}'")).unwrap_or_default();

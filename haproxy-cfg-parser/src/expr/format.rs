@@ -44,7 +44,7 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: Site) -> Result<LogF
                 .ok_or_else(|| format!("missing ']' after '{}'", after.get(1..).unwrap_or_default()))?;
             flush(&mut literal, &mut parts, site);
             let typed = sample(cx, body).map_err(|error| {
-                // HAProxy shows the rest of the text as well.
+                // HAProxy's message includes the rest of the format string.
                 format!("failed to parse sample expression <{body}]{tail}> : {}", error.into_text())
             })?;
             check_reach(&typed, site)?;
@@ -68,7 +68,7 @@ pub(crate) fn log_format(cx: &mut Cx<'_>, text: &str, site: Site) -> Result<LogF
                     text.len() - after.len()
                 ));
             }
-            // HAProxy leaves the percent sign out.
+            // HAProxy drops the percent sign and keeps the character.
             literal.push(c);
             rest = after.get(c.len_utf8()..).unwrap_or_default();
             continue;
@@ -117,7 +117,8 @@ fn flush(literal: &mut String, parts: &mut Vec<FormatPart>, site: Site) {
     }
 }
 
-/// Cuts `name)` or `name:type)` off; `text` is all of the format.
+/// Splits a custom item name, `name)` or `name:type)`, off `inside`. `text` is the whole format
+/// string, for error messages.
 fn own_name<'a>(inside: &'a str, text: &str) -> Result<(&'a str, &'a str), String> {
     let part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     let end = inside.find(|c| !part(c)).unwrap_or(inside.len());
@@ -142,7 +143,7 @@ fn own_name<'a>(inside: &'a str, text: &str) -> Result<(&'a str, &'a str), Strin
     }
 }
 
-/// Reads `+Q,-E,...`; gives the words that are no flags.
+/// Parses a flag list such as `+Q,-E` into `flags` and returns the entries that are not flags.
 fn read_flags(words: &str, flags: &mut FormatFlags) -> Option<String> {
     let mut others = Vec::new();
     for word in words.split(',') {
@@ -169,7 +170,8 @@ fn read_flags(words: &str, flags: &mut FormatFlags) -> Option<String> {
     (!others.is_empty()).then(|| others.join(","))
 }
 
-/// Cuts `[expression]` off: brackets inside parentheses and quotes do not end it.
+/// Splits a leading `[expression]` off `text`. A `]` inside parentheses or quotes does not end the
+/// expression.
 fn bracket(text: &str) -> Option<(&str, &str)> {
     let mut quote = None;
     let mut depth = 0_u32;
@@ -190,7 +192,7 @@ fn bracket(text: &str) -> Option<(&str, &str)> {
             _ => {}
         }
     }
-    // An unclosed parenthesis: the first bracket ends it, and the expression says what is wrong.
+    // Unclosed parenthesis: cut at the first `]` and let the expression parser report the error.
     let (body, tail) = inside.split_once(']')?;
     Some((body, tail))
 }

@@ -11,12 +11,13 @@ pub(crate) use condition::condition;
 pub(crate) use format::log_format;
 pub(crate) use sample::{CONDITIONS, ExprError, sample, source_name};
 
-/// Where an expression stands: the stages that take it, and whether the response is at hand.
+/// Context in which an expression is used: the stages that evaluate it, and how spaces are treated.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Site {
-    /// Bits of [`crate::language::reach::Stage`]; a fetch must reach one of them.
+    /// Bit mask of [`crate::language::reach::Stage`]; the fetch must be available in at least one
+    /// of these stages.
     pub(crate) stages: u32,
-    /// Text formats: runs of blanks are one blank.
+    /// Whether consecutive spaces in a format string collapse into one.
     pub(crate) merge_blanks: bool,
 }
 

@@ -1,4 +1,4 @@
-//! `fetch(args),converter(args),...` (manual 7.3).
+//! Parses sample expressions: `fetch(args),converter(args),...` (manual 7.3).
 
 use super::Site;
 use super::args::{self, Wrong};
@@ -6,27 +6,27 @@ use crate::context::{Cx, references};
 use crate::language::{Signature, Type, converter, fetch};
 use crate::model::{Arg, Call, Class, Expr, VarName};
 
-/// When a variable is set: words behind its name.
+/// Conditions that may follow the variable name in `set-var`.
 pub(crate) const CONDITIONS: [&str; 8] =
     ["ifexists", "ifnotexists", "ifempty", "ifnotempty", "ifset", "ifnotset", "ifgt", "iflt"];
 
-/// Why a text is no expression.
+/// Error from parsing a sample expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum ExprError {
-    /// No text at all.
+    /// The expression has no fetch name.
     Missing,
-    /// No fetch has this name.
+    /// The fetch name is unknown.
     UnknownFetch(String),
-    /// The fetch's arguments are not of their types: its name, and why.
+    /// The fetch's arguments do not match its signature. Holds the fetch name and the reason.
     Fetch(String, String),
-    /// The fetch refuses its arguments: its name, and why.
+    /// The fetch rejects the value of an argument. Holds the fetch name and the reason.
     Refused(String, String),
-    /// A converter is unknown or wrong.
+    /// A converter is unknown or invalid.
     Converter(String),
 }
 
 impl ExprError {
-    /// The text for rules; ACLs word some of it in their own way.
+    /// Returns the error message used for rules. ACLs word some of these errors differently.
     pub(crate) fn into_text(self) -> String {
         match self {
             Self::Missing => "missing fetch method".into(),
@@ -38,7 +38,7 @@ impl ExprError {
     }
 }
 
-/// A parsed expression, the type that it gives, and where its fetch can stand.
+/// A parsed expression with its output type and the mask of stages in which its fetch is available.
 #[derive(Clone, Debug)]
 pub(crate) struct Typed {
     pub(crate) expr: Expr,
@@ -46,20 +46,22 @@ pub(crate) struct Typed {
     pub(crate) reach: u32,
 }
 
-/// The name that `text` starts with.
+/// Returns the fetch or converter name at the start of `text`.
 pub(super) fn name(text: &str) -> &str {
     let part = |c: char| c.is_ascii_alphanumeric() || matches!(c, '_' | '.' | '-' | '+');
     let end = text.find(|c| !part(c)).unwrap_or(text.len());
     text.get(..end).unwrap_or(text)
 }
 
-/// Parses an expression. Whether it may stand at `site` is checked by [`check_reach`].
+/// Parses a sample expression. Use [`check_reach`] to check that its fetch is available where it is
+/// used.
 pub(crate) fn sample(cx: &mut Cx<'_>, text: &str) -> Result<Typed, ExprError> {
     let setting = cx.setting;
     starting_with(cx, text, None, setting)
 }
 
-/// Parses an expression of `setting` (see [`references::setting`]) whose first word may be an alias of another fetch.
+/// Parses a sample expression in the context `setting` (see [`references::setting`]). If `alias` is
+/// set, that fetch is used instead of the one named in `text`.
 pub(super) fn starting_with(
     cx: &mut Cx<'_>,
     text: &str,
@@ -89,7 +91,7 @@ pub(super) fn starting_with(
     Ok(Typed { expr, output, reach: row.reach })
 }
 
-/// Reads `,converter(args)...` to the end of the text.
+/// Parses the `,converter(args)...` chain to the end of `text` and returns the final output type.
 fn converters(
     cx: &mut Cx<'_>,
     text: &str,
@@ -110,7 +112,7 @@ fn converters(
             )));
         };
         let after = after.trim_start();
-        // An empty place is passed over, unless it is the last.
+        // Skip empty list entries, except for a trailing one.
         if after.starts_with(',') {
             rest = after;
             continue;
@@ -138,7 +140,7 @@ fn converters(
         variable_conditions(&call).map_err(ExprError::Converter)?;
         map_file(cx, &call).map_err(ExprError::Converter)?;
         expr.converters.push(call);
-        // This converter alone is known to keep its input's type.
+        // `debug` is the only converter known to preserve its input type.
         if row.name != "debug" {
             current = row.output;
         }
@@ -146,10 +148,10 @@ fn converters(
     }
 }
 
-/// The reason where an argument is neither a number nor a variable.
+/// Error message for an argument that is neither an integer nor a variable name.
 const NEITHER: &str = "expects an integer or a variable name";
 
-/// Why a converter refuses its arguments.
+/// Formats the error message for an invalid converter argument.
 fn refused(converter: &str, wrong: Wrong) -> String {
     let reason = match wrong {
         Wrong::Argument(index, reason) => {
@@ -163,7 +165,7 @@ fn refused(converter: &str, wrong: Wrong) -> String {
     format!("invalid args in converter '{converter}' : {reason}")
 }
 
-/// The second argument of `concat` is a variable, or empty.
+/// Checks that the second argument of `concat` is a variable name or empty.
 fn concat_variable(call: &Call) -> Result<(), String> {
     let ("concat", Some(Arg::Str(text))) = (call.name, call.args.get(1)) else { return Ok(()) };
     match VarName::parse(text) {
@@ -172,7 +174,7 @@ fn concat_variable(call: &Call) -> Result<(), String> {
     }
 }
 
-/// Conditions that may stand behind the variable of `set-var`.
+/// Checks the conditions that follow the variable name in the `set-var` converter.
 fn variable_conditions(call: &Call) -> Result<(), String> {
     let conditions = call.args.iter().skip(1).filter(|_| call.name == "set-var");
     for condition in conditions {
@@ -185,7 +187,7 @@ fn variable_conditions(call: &Call) -> Result<(), String> {
     Ok(())
 }
 
-/// `regsub` takes the flags `i` and `g` only.
+/// Checks that `regsub` has no flags other than `i` and `g`.
 fn regsub_flags(call: &Call) -> Result<(), String> {
     let ("regsub", Some(Arg::Str(flags))) = (call.name, call.args.get(2)) else { return Ok(()) };
     match flags.chars().find(|flag| !matches!(flag, 'i' | 'g')) {
@@ -196,7 +198,7 @@ fn regsub_flags(call: &Call) -> Result<(), String> {
     }
 }
 
-/// The file of a map must be there.
+/// Checks that the file of a `map` converter is readable, unless it has a `virt@` or `opt@` prefix.
 fn map_file(cx: &Cx<'_>, call: &Call) -> Result<(), String> {
     let is_map = call.name == "map" || call.name.starts_with("map_");
     let (true, Some(Arg::Str(file))) = (is_map, call.args.first()) else { return Ok(()) };
@@ -223,7 +225,7 @@ fn call<'t>(name: &'static str, signature: &str, text: &'t str) -> Result<(Call,
     Ok((Call { name, args }, rest))
 }
 
-/// An error if the fetch cannot be taken where the expression stands.
+/// Returns an error if the fetch is unavailable in all the stages of `site`.
 pub(crate) fn check_reach(typed: &Typed, site: Site) -> Result<(), String> {
     if typed.reach & site.stages != 0 {
         return Ok(());
@@ -235,7 +237,7 @@ pub(crate) fn check_reach(typed: &Typed, site: Site) -> Result<(), String> {
     ))
 }
 
-/// What a fetch needs, in HAProxy's words.
+/// Returns HAProxy's name for the data source required by a fetch with this stage mask.
 pub(crate) fn source_name(reach: u32) -> &'static str {
     use crate::language::reach::*;
     match reach {

@@ -1,6 +1,7 @@
-//! ACL keywords that stand for a fetch with a matcher (manual 7.1.3).
+//! ACL keywords, match methods, flags and predefined ACLs (manual 7.1.3).
 
-/// `(keyword, fetch, matcher)`; no matcher: the fetch's own type decides.
+/// ACL keywords as `(keyword, fetch, match method)`. Without a match method, the fetch's output
+/// type selects one.
 pub const KEYWORDS: &[(&str, &str, Option<&str>)] = &[
     ("base", "base", Some("str")),
     ("base_beg", "base", Some("beg")),
@@ -81,7 +82,7 @@ pub const KEYWORDS: &[(&str, &str, Option<&str>)] = &[
     ("urlp_sub", "urlp", Some("sub")),
 ];
 
-/// Matchers of `-m` (manual 7.1.3), with what each does.
+/// Match methods accepted by `-m` (manual 7.1.3), with descriptions.
 pub const MATCHERS: &[(&str, &str)] = &[
     ("found", "The sample exists, whatever its value."),
     ("bool", "The sample is true."),
@@ -98,7 +99,7 @@ pub const MATCHERS: &[(&str, &str)] = &[
     ("reg", "One of the regular expressions matches the sample."),
 ];
 
-/// Flags of an ACL line (manual 7.1).
+/// Flags of an `acl` line (manual 7.1), with descriptions.
 pub const FLAGS: &[(&str, &str)] = &[
     ("-i", "Patterns ignore case."),
     ("-f", "Patterns come from a file."),
@@ -109,10 +110,10 @@ pub const FLAGS: &[(&str, &str)] = &[
     ("--", "Ends the flags."),
 ];
 
-/// The matcher of `http_auth_group`, which has no name for `-m`.
+/// Match method of `http_auth_group`, which cannot be selected with `-m`.
 pub const AUTH: &str = "auth";
 
-/// Predefined ACLs (manual 7.4) and what they stand for.
+/// Predefined ACLs and their definitions (manual 7.4).
 pub const PREDEFINED: &[(&str, &str)] = &[
     ("FALSE", "always_false"),
     ("HTTP", "req.proto_http"),
@@ -139,7 +140,7 @@ pub const PREDEFINED: &[(&str, &str)] = &[
     ("WAIT_END", "wait_end"),
 ];
 
-/// The fetch and matcher that an ACL keyword stands for.
+/// Returns the fetch and the implicit match method of an ACL keyword.
 pub(crate) fn keyword(name: &str) -> Option<(&'static str, Option<&'static str>)> {
     let index = KEYWORDS.binary_search_by(|row| row.0.cmp(name)).ok()?;
     KEYWORDS.get(index).map(|row| (row.1, row.2))

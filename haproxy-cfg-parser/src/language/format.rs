@@ -1,6 +1,6 @@
-//! Aliases of log formats (manual 8.2.6), and the formats that the log options stand for.
+//! Log-format aliases (manual 8.2.6) and the predefined log formats.
 
-/// `(alias, HTTP only, what it prints)`.
+/// Log-format aliases as `(alias, HTTP only, description)`.
 #[rustfmt::skip]
 pub const ALIASES: &[(&str, bool, &str)] = &[
     ("B", false, "bytes sent to the client"),
@@ -71,7 +71,8 @@ pub const ALIASES: &[(&str, bool, &str)] = &[
     ("tsc", false, "termination flags and cookie status"),
 ];
 
-/// Environment variables that name the formats of `option httplog` and its relatives (manual 2.3).
+/// Environment variables that hold the formats of `option httplog` and related options (manual
+/// 2.3).
 #[rustfmt::skip]
 pub const DEFAULTS: &[(&str, &str)] = &[
     ("HAPROXY_HTTP_LOG_FMT", "%ci:%cp [%tr] %ft %b/%s %TR/%Tw/%Tc/%Tr/%Ta %ST %B %CC %CS %tsc %ac/%fc/%bc/%sc/%rc %sq/%bq %hr %hs %{+Q}r"),
@@ -81,7 +82,7 @@ pub const DEFAULTS: &[(&str, &str)] = &[
     ("HAPROXY_TCP_LOG_FMT", "%ci:%cp [%t] %ft %b/%s %Tw/%Tc/%Tt %B %ts %ac/%fc/%bc/%sc/%rc %sq/%bq"),
 ];
 
-/// The alias of that name.
+/// Looks up a log-format alias by name.
 pub(crate) fn alias(name: &str) -> Option<&'static (&'static str, bool, &'static str)> {
     ALIASES.iter().find(|alias| alias.0 == name)
 }

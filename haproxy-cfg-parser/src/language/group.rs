@@ -1,6 +1,6 @@
-//! Groups for the key exchange of TLS, as OpenSSL names them (3.5 and before).
+//! Names of the TLS key exchange groups in OpenSSL 3.5 and earlier.
 
-/// Names of groups, in any case.
+/// Group names, matched case-insensitively.
 #[rustfmt::skip]
 const GROUPS: &[&str] = &[
     "X25519", "X448",
@@ -14,14 +14,15 @@ const GROUPS: &[&str] = &[
     "MLKEM512", "MLKEM768", "MLKEM1024", "X25519MLKEM768", "SecP256r1MLKEM768", "SecP384r1MLKEM1024", "curveSM2",
 ];
 
-/// Other names of curves, as written.
+/// Curve aliases, matched case-sensitively.
 #[rustfmt::skip]
 const CURVES: &[&str] = &[
     "P-192", "P-224", "P-256", "P-384", "P-521", "B-163", "B-233", "B-283", "B-409", "B-571", "K-163", "K-233", "K-283",
     "K-409", "K-571", "prime192v1", "prime256v1", "DEFAULT",
 ];
 
-/// True for a list that OpenSSL takes: names between colons or slashes, each maybe marked by `?`, `*` or `-`.
+/// Returns true if OpenSSL accepts the group list: names separated by colons or slashes, each
+/// optionally prefixed with `?`, `*` or `-`.
 pub(crate) fn is_list(text: &str) -> bool {
     text.split([':', '/']).all(|name| {
         let name = name.trim_start_matches(['?', '*', '-']);

@@ -1,4 +1,4 @@
-//! The words of expressions: fetches, converters and matchers, with their types and signatures.
+//! Tables of sample fetches, converters and match methods, with their types and signatures.
 
 pub mod acl;
 pub mod converter;
@@ -17,9 +17,9 @@ use crate::model::Class;
 /// Type of a sample (manual 7.1).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Type {
-    /// Any of them, known at run time only.
+    /// Any type; determined at run time.
     Any,
-    /// True or false.
+    /// A boolean.
     Bool,
     /// A signed 64-bit integer.
     Sint,
@@ -29,16 +29,16 @@ pub enum Type {
     Ipv4,
     /// An IPv6 address.
     Ipv6,
-    /// Text.
+    /// A string.
     Str,
-    /// Bytes.
+    /// Binary data.
     Bin,
     /// An HTTP method.
     Meth,
 }
 
 impl Type {
-    /// The name as `-dK` prints it.
+    /// Returns the type's name as printed by `-dK`.
     pub fn name(self) -> &'static str {
         match self {
             Self::Any => "any",
@@ -53,7 +53,7 @@ impl Type {
         }
     }
 
-    /// True if a sample of this type can be turned into the other (manual 7.1, table of casts).
+    /// Returns true if a sample of this type can be cast to `to` (manual 7.1, table of casts).
     pub fn casts_to(self, to: Self) -> bool {
         use Type::*;
         if self == to || self == Any || to == Any {
@@ -73,18 +73,19 @@ impl Type {
     }
 }
 
-/// A row of any table, for printing.
+/// Description of one keyword, fetch, converter or other language element, for printed listings.
 #[derive(Clone, Debug)]
 pub struct Row {
-    /// Which table.
+    /// Kind of language element.
     pub class: Class,
-    /// For a keyword: the section it stands in (`proxy` for `defaults`, `frontend`, `backend` and `listen`). Else empty.
+    /// Section in which a keyword is valid (`proxy` covers `defaults`, `frontend`, `backend` and
+    /// `listen`). Empty for other classes.
     pub section: &'static str,
     /// The canonical name, as in [`crate::model::Use`].
     pub name: &'static str,
-    /// A line of doc.
+    /// One-line description.
     pub doc: &'static str,
-    /// A line, or the part of one, that parses; empty where the name alone says it.
+    /// A valid example line or fragment; empty if the name alone is a complete example.
     pub example: String,
 }
 
@@ -108,7 +109,8 @@ impl Row {
     }
 }
 
-/// A section as rows name it: proxies and their defaults share one table.
+/// Maps a section kind to its name in the keyword tables, where `defaults` and all proxy kinds
+/// share the name `proxy`.
 pub fn section_of(kind: &'static str) -> &'static str {
     match kind {
         "defaults" | "frontend" | "backend" | "listen" => "proxy",

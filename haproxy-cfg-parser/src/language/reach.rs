@@ -1,6 +1,6 @@
-//! Where a fetch may stand: one bit per place, in the order of `-dKsmp`'s columns.
+//! Availability of sample fetches: one bit per processing stage, in the column order of `-dKsmp`.
 
-/// A place where a sample is taken.
+/// A processing stage in which a sample can be fetched.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 #[allow(missing_docs)]
@@ -30,12 +30,12 @@ pub enum Stage {
 }
 
 impl Stage {
-    /// The bit in a reach.
+    /// Returns this stage's bit in a stage mask.
     pub const fn bit(self) -> u32 {
         1 << self as u8
     }
 
-    /// How a message names it.
+    /// Returns the stage's name as used in diagnostics.
     pub fn name(self) -> &'static str {
         match self {
             Self::FrontendConnection => "frontend tcp-request connection rule",
@@ -77,29 +77,29 @@ const fn columns(text: &str) -> u32 {
     mask
 }
 
-/// Constants and what the process knows from its start.
+/// Stage mask of constants and values that are fixed at start-up.
 pub const CONSTANT: u32 = columns("YYYYYYYYYYYYYYYYYYYYYY");
-/// What the process knows at run time.
+/// Stage mask of fetches that only need the process's run-time state.
 pub const ALWAYS: u32 = columns("YYYYYYYYYYYYYYYYYYYY.Y");
-/// Needs the client's connection.
+/// Stage mask of fetches that need the client connection.
 pub const CONNECTION: u32 = columns("YYYYYYYYYYYYYYYYYYYY..");
-/// Needs the client's session: after the TLS handshake.
+/// Stage mask of fetches that need the client session, which starts after the TLS handshake.
 pub const CONNECTION_TLS: u32 = columns(".YYYYYYYYYYYYYYYYYY...");
-/// Needs the frontend.
+/// Stage mask of fetches that need the frontend.
 pub const FRONTEND: u32 = columns("YYYYYYYYYYYYYYYYYYY...");
-/// Needs the request, before it is sent.
+/// Stage mask of fetches that need the request before it is forwarded.
 pub const REQUEST: u32 = columns("..YYYYYYYYY...........");
-/// Needs a request or response buffer.
+/// Stage mask of fetches that need a request or response buffer.
 pub const BUFFER: u32 = columns("..YYYYYYYYYYYYYYYY.Y..");
-/// Needs a transaction: anywhere from the request's headers to the log.
+/// Stage mask of fetches that need a transaction, from the request headers until logging.
 pub const TRANSACTION: u32 = columns("..YYYYYYYYYYYYYYYYY...");
-/// Needs the backend.
+/// Stage mask of fetches that need the backend.
 pub const BACKEND: u32 = columns("......YYYYYYYYYYYYYY..");
-/// Needs the request to be on its way.
+/// Stage mask of fetches that are available from server selection until logging.
 pub const FORWARDED: u32 = columns(".........YYYYYYYYYY...");
-/// Needs the server to be chosen.
+/// Stage mask of fetches that need the selected server.
 pub const SERVER: u32 = columns("..........YYYYYYYYYY..");
-/// Needs the server's connection.
+/// Stage mask of fetches that need the server connection.
 pub const SERVER_SIDE: u32 = columns("...........YYYYYYYYY..");
-/// Needs the response, before it is sent.
+/// Stage mask of fetches that need the response before it is forwarded.
 pub const RESPONSE: u32 = columns("...........YYYYYYY.Y..");

@@ -1,6 +1,6 @@
-//! Signatures of fetches and converters, written as `-dK` prints them: `integer,string[,table]`.
+//! Signatures of fetches and converters, in the notation of `-dK`: `integer,string[,table]`.
 
-/// The kind of one argument.
+/// Type of one parameter of a fetch or converter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Param {
     Str,
@@ -41,7 +41,7 @@ impl Param {
         }
     }
 
-    /// What messages call it.
+    /// Returns the type's name as used in error messages.
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Str | Self::Variable | Self::NumberOrVariable => "string",
@@ -60,17 +60,17 @@ impl Param {
         }
     }
 
-    /// The proxy, table, server or list of the place itself stands in where it is left out.
+    /// Returns true if the argument may be omitted, in which case it refers to the current proxy.
     pub(crate) fn is_implied(self) -> bool {
         matches!(self, Self::Backend | Self::Frontend | Self::Table | Self::Userlist)
     }
 }
 
-/// The arguments of a fetch or converter.
+/// Parameter list of a fetch or converter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Signature {
     pub(crate) params: Vec<Param>,
-    /// How many of them must be given.
+    /// Number of leading parameters that are mandatory.
     pub(crate) required: usize,
 }
 

@@ -1,11 +1,11 @@
-//! `capture`.
+//! Parses the arguments of the `capture` action.
 
 use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// `EXPR len N` or `EXPR id N`: [`ActionArg::Expr`], then `Keyed("len"|"id", Int)`; after `len` the section puts
-/// the number of the slot that it gave, `Keyed("slot", Int)`.
+/// Parses `EXPR len N` or `EXPR id N` into an [`ActionArg::Expr`] and a `Keyed("len"|"id", Int)`.
+/// For `len`, the section parser later appends the allocated slot as `Keyed("slot", Int)`.
 pub(crate) fn capture(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let expr = r.expr()?;
     let (key, text) = if r.eat("len") {
@@ -25,7 +25,7 @@ pub(crate) fn capture(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Expr(expr), ActionArg::Keyed(key, Some(Box::new(ActionArg::Int(number))))])
 }
 
-/// `EXPR len N` of `tcp-request content`.
+/// Parses the `EXPR len N` arguments of `tcp-request content capture`.
 pub(crate) fn tcp_capture(r: &mut Reader<'_, '_, '_>) -> Parsed {
     capture(r)
 }

@@ -1,10 +1,11 @@
-//! Stick counters: `track-sc*`, `sc-inc-gpc*`, `sc-add-gpc`, `sc-set-gpt*`.
+//! Parses the stick counter actions: `track-sc*`, `sc-inc-gpc*`, `sc-add-gpc` and `sc-set-gpt*`.
 
 use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// `track-scN EXPR [table NAME]`: `Int(N)`, `Expr`, `Keyed("table", Str)`.
+/// Parses `track-scN EXPR [table NAME]` into `Int(N)`, `Expr` and an optional
+/// `Keyed("table", Str)`.
 pub(crate) fn track(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let digits = r.word.strip_prefix("track-sc").unwrap_or_default();
     let number: i64 = digits.parse().map_err(|_| format!("invalid track-sc number '{digits}'"))?;
@@ -33,24 +34,24 @@ fn counters(r: &Reader<'_, '_, '_>, most: usize) -> Result<Vec<ActionArg>, Strin
     if numbers.len() == most { Ok(numbers) } else { Err(error()) }
 }
 
-/// `(IDX,SC)`.
+/// Parses the `(IDX,SC)` arguments of `sc-inc-gpc`.
 pub(crate) fn increment_counter(r: &mut Reader<'_, '_, '_>) -> Parsed {
     counters(r, 2)
 }
 
-/// `(SC)` of the counters that have a number in their name.
+/// Parses the `(SC)` argument of `sc-inc-gpc0` and `sc-inc-gpc1`.
 pub(crate) fn increment_counter_0(r: &mut Reader<'_, '_, '_>) -> Parsed {
     counters(r, 1)
 }
 
-/// `(IDX,SC) INT|EXPR`.
+/// Parses the `(IDX,SC) INT|EXPR` arguments of `sc-add-gpc` and `sc-set-gpt`.
 pub(crate) fn add_or_set_counter(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let mut args = counters(r, 2)?;
     args.push(r.number_or_expr()?);
     Ok(args)
 }
 
-/// `(SC) INT|EXPR`.
+/// Parses the `(SC) INT|EXPR` arguments of `sc-set-gpt0`.
 pub(crate) fn set_tag_0(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let mut args = counters(r, 1)?;
     args.push(r.number_or_expr()?);

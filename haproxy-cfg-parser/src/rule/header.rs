@@ -1,16 +1,17 @@
-//! Header actions: `set-header`, `add-header`, `del-header`, `replace-header`, `replace-value`.
+//! Parses the header actions: `set-header`, `add-header`, `del-header`, `replace-header` and
+//! `replace-value`.
 
 use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// `NAME FORMAT`.
+/// Parses the `NAME FORMAT` arguments of `add-header`, `set-header` and `early-hint`.
 pub(crate) fn add_header(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name, format] = r.exactly("expects exactly 2 arguments")?;
     Ok(vec![ActionArg::Str(name.into()), ActionArg::Format(r.format_of(format)?)])
 }
 
-/// `NAME [-m METHOD]`.
+/// Parses the `NAME [-m METHOD]` arguments of `del-header`.
 pub(crate) fn del_header(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("expects at least 1 argument")?;
     let mut args = vec![ActionArg::Str(name.into())];
@@ -28,13 +29,13 @@ pub(crate) fn del_header(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `NAME REGEX FORMAT`.
+/// Parses the `NAME REGEX FORMAT` arguments of `replace-header` and `replace-value`.
 pub(crate) fn replace_header(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name, regex, format] = r.exactly("expects exactly 3 arguments")?;
     Ok(vec![ActionArg::Str(name.into()), Reader::regex(regex)?, ActionArg::Format(r.format_of(format)?)])
 }
 
-/// `FORMAT [prefix TEXT]` of the `-bin` actions.
+/// Parses the `EXPR [prefix TEXT]` arguments of the `*-headers-bin` actions.
 pub(crate) fn bin_headers(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let mut args = vec![ActionArg::Expr(r.expr()?)];
     if r.eat("prefix") {

@@ -1,10 +1,11 @@
-//! Actions that rewrite the start line, and those that change maps.
+//! Parses the actions that rewrite the HTTP start line or modify maps and ACL files.
 
 use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// `FORMAT`: `set-method`, `set-path`, `set-pathq`, `set-query`, `set-uri`.
+/// Parses the `FORMAT` argument of `set-method`, `set-path`, `set-pathq`, `set-query` and
+/// `set-uri`.
 pub(crate) fn format(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = "expects exactly 1 argument <format>";
     let [text] = r.exactly(error)?;
@@ -14,7 +15,7 @@ pub(crate) fn format(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Format(r.format_of(text)?)])
 }
 
-/// `REGEX FORMAT`: `replace-path`, `replace-pathq`, `replace-uri`.
+/// Parses the `REGEX FORMAT` arguments of `replace-path`, `replace-pathq` and `replace-uri`.
 pub(crate) fn replace_message(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = "expects exactly 2 arguments <match-regex> and <replace-format>";
     let [regex, format] = r.exactly(error)?;
@@ -25,7 +26,7 @@ pub(crate) fn replace_message(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![regex, ActionArg::Format(r.format_of(format)?)])
 }
 
-/// `STATUS [reason TEXT]`.
+/// Parses `set-status STATUS [reason TEXT]`.
 pub(crate) fn set_status(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [text] = r.exactly("expects 1 argument: <status>; or 3 arguments: <status> reason <fmt>")?;
     let status = text.parse().ok().filter(|status| (100..1000).contains(status));
@@ -38,14 +39,14 @@ pub(crate) fn set_status(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `(FILE) FORMAT`: `add-acl`, `del-acl`, `del-map`.
+/// Parses the `(FILE) FORMAT` arguments of `add-acl`, `del-acl` and `del-map`.
 pub(crate) fn map_key(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let file = file(r)?;
     let [key] = r.exactly("expects exactly 1 arguments")?;
     Ok(vec![file, ActionArg::Format(r.format_of(key)?)])
 }
 
-/// `(FILE) KEY VALUE`: `set-map`.
+/// Parses `set-map(FILE) KEY VALUE`.
 pub(crate) fn map_key_value(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let file = file(r)?;
     let [key, value] = r.exactly("expects exactly 2 arguments")?;

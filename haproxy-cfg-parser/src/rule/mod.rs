@@ -1,4 +1,4 @@
-//! Rules: `RULESET ACTION ARGUMENTS [if|unless CONDITION]`.
+//! Parses rules of the form `RULESET ACTION ARGUMENTS [if|unless CONDITION]`.
 
 pub mod action;
 mod capture;
@@ -14,7 +14,7 @@ mod variable;
 pub(crate) use parsers::*;
 pub(crate) use reader::Reader;
 
-/// The argument parsers that rows of [`action`] name.
+/// Argument parsers referenced by the tables in [`action`].
 mod parsers {
     pub(crate) use super::capture::{capture, tcp_capture};
     pub(crate) use super::counter::{
@@ -34,24 +34,24 @@ use crate::language::reach::Stage;
 use crate::model::{Action, ActionArg, Class, Condition, ProxyKind, Rule};
 use action::Ruleset;
 
-/// Where a rule stands.
+/// The rule set and the section in which a rule appears.
 #[derive(Clone, Copy)]
 pub(crate) struct Position<'a> {
     pub(crate) ruleset: Ruleset,
     pub(crate) kind: ProxyKind,
-    /// `frontend 'x'`, as messages name it.
+    /// The section as diagnostics refer to it, e.g. `frontend 'x'`.
     pub(crate) section: &'a str,
     pub(crate) acls: &'a Acls,
 }
 
 impl Position<'_> {
-    /// The stages at which the rule may run.
+    /// Returns the stages in which the rule may be evaluated.
     pub(crate) fn stages(&self) -> Vec<Stage> {
         stages(self.ruleset, self.kind)
     }
 }
 
-/// The stages of a ruleset in a kind of section.
+/// Returns the stages in which a rule set is evaluated for the given kind of proxy.
 pub(crate) fn stages(ruleset: Ruleset, kind: ProxyKind) -> Vec<Stage> {
     let (front, back) = match ruleset {
         Ruleset::TcpConnection => (Some(Stage::FrontendConnection), None),
@@ -68,7 +68,7 @@ pub(crate) fn stages(ruleset: Ruleset, kind: ProxyKind) -> Vec<Stage> {
     front.into_iter().chain(back).collect()
 }
 
-/// Parses the action at word `at` and what follows it.
+/// Parses a rule's action, which starts at word `at`, with its arguments and condition.
 pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Position<'_>) -> Option<Rule> {
     let keyword = position.ruleset.keyword();
     let word = args.get(at);
@@ -107,7 +107,8 @@ pub(crate) fn rule(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, position: Positi
     }
 }
 
-/// Checks what an action needs of the section that it stands in.
+/// Checks that the proxy has the frontend or backend capability that a `set-timeout` action
+/// requires.
 fn fits(name: &str, arguments: Vec<ActionArg>, position: Position<'_>) -> Result<Vec<ActionArg>, String> {
     let side = match arguments.first() {
         Some(ActionArg::Keyed("server" | "tunnel" | "connect" | "queue", _)) => "backend",
@@ -122,7 +123,8 @@ fn fits(name: &str, arguments: Vec<ActionArg>, position: Position<'_>) -> Result
     Ok(arguments)
 }
 
-/// Parses an optional condition from word `at` to the end of the line. None: it was wrong.
+/// Parses the optional condition from word `at` to the end of the line. Returns `None` after
+/// reporting an error.
 fn tail(
     cx: &mut Cx<'_>,
     args: &Args<'_>,

@@ -1,4 +1,4 @@
-//! Reading an action's words one by one.
+//! Cursor used to parse the arguments of an action.
 
 use crate::context::{Args, Cx};
 use crate::expr::{self, Site};
@@ -11,13 +11,13 @@ pub(crate) struct Reader<'a, 'c, 'w> {
     words: Args<'a>,
     next: usize,
     site: Site,
-    /// The text in parentheses of the action's own word.
+    /// Text in parentheses after the action's name, e.g. `txn.a` in `set-var(txn.a)`.
     pub(crate) paren: Option<&'a str>,
-    /// The action as written.
+    /// The whole action word, including any parentheses.
     pub(crate) word: &'a str,
 }
 
-/// What an action's parser gives.
+/// Result of an action's parser: the arguments or an error message.
 pub(crate) type Parsed = Result<Vec<ActionArg>, String>;
 
 impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
@@ -32,36 +32,37 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
         Self { cx, words, next, site, paren, word }
     }
 
-    /// Index of the first word that was not read.
+    /// Returns the index of the first unconsumed word.
     pub(crate) fn position(&self) -> usize {
         self.next
     }
 
-    /// The next word without reading it; empty at the end.
+    /// Returns the next word without consuming it, or an empty string at the end of the line.
     pub(crate) fn peek(&self) -> &'a str {
         self.words.get(self.next)
     }
 
-    /// True at the end or at the condition.
+    /// Returns true at the end of the line or at `if` or `unless`.
     pub(crate) fn at_end(&self) -> bool {
         !self.words.has(self.next) || matches!(self.peek(), "if" | "unless")
     }
 
-    /// Reads the next word, whatever it is; none at the end of the line.
+    /// Consumes the next word, even if it is `if` or `unless`. Returns `None` at the end of the
+    /// line.
     pub(crate) fn word(&mut self) -> Option<&'a str> {
         let word = self.words.has(self.next).then(|| self.words.get(self.next))?;
         self.next += 1;
         Some(word)
     }
 
-    /// Reads the next word if it is this one.
+    /// Consumes the next word and returns true if it equals `word`.
     pub(crate) fn eat(&mut self, word: &str) -> bool {
         let found = self.words.has(self.next) && self.peek() == word;
         self.next += usize::from(found);
         found
     }
 
-    /// The next `N` words, or the error if the line or the arguments end before.
+    /// Consumes the next `N` words, or returns `error` if one is missing or empty.
     pub(crate) fn exactly<const N: usize>(&mut self, error: &str) -> Result<[&'a str; N], String> {
         let mut words = [""; N];
         for word in &mut words {
@@ -74,7 +75,7 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
         expr::log_format(self.cx, text, self.site)
     }
 
-    /// Reads an expression, which may go on in the next words as long as they are converters.
+    /// Parses a sample expression. Subsequent words that name converters are treated as part of it.
     pub(crate) fn expr(&mut self) -> Result<Expr, String> {
         let mut text = self.word().unwrap_or_default().to_owned();
         while self.words.has(self.next) && converter::find(name(self.peek())).is_some() {
@@ -93,13 +94,13 @@ impl<'a, 'c, 'w> Reader<'a, 'c, 'w> {
         Ok(typed.expr)
     }
 
-    /// A word as a regular expression.
+    /// Validates `text` as a regular expression and wraps it as an argument.
     pub(crate) fn regex(text: &str) -> Result<ActionArg, String> {
         crate::value::check_regex(text)?;
         Ok(ActionArg::Regex(text.into()))
     }
 
-    /// `expr` if it parses, for actions that take a number or an expression.
+    /// Parses the next argument as an integer if possible, otherwise as a sample expression.
     pub(crate) fn number_or_expr(&mut self) -> Result<ActionArg, String> {
         match self.peek().parse() {
             Ok(number) => {

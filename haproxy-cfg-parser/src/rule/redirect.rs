@@ -1,17 +1,20 @@
-//! `redirect`, as an action and as a line of its own.
+//! Parses `redirect`, both as a rule action and as a standalone directive.
 
 use super::Reader;
 use super::reader::Parsed;
 use crate::model::{ActionArg, FormatPart, LogFormat};
 
-/// `location|prefix|scheme FORMAT [code N] [drop-query] [append-slash] [ignore-empty] [set-cookie N] [clear-cookie N]`.
+/// Parses `location|prefix|scheme FORMAT [code N] [drop-query] [append-slash] [ignore-empty]
+/// [set-cookie N] [clear-cookie N]`.
 ///
-/// Arguments: `Keyed("location"|"prefix"|"scheme", Format)` first, then the options as written.
+/// Returns `Keyed("location"|"prefix"|"scheme", Format)` first, followed by the options in their
+/// original order.
 pub(crate) fn redirect(r: &mut Reader<'_, '_, '_>) -> Parsed {
     parse(r, |r, text| r.format_of(text))
 }
 
-/// Reads a `redirect` line, whose target is plain text: a `%` in it stands for itself.
+/// Parses a standalone `redirect` directive, whose target is a literal string rather than a log
+/// format.
 pub(crate) fn redirect_line(r: &mut Reader<'_, '_, '_>) -> Parsed {
     parse(r, |_, text| {
         let parts = if text.is_empty() { Vec::new() } else { vec![FormatPart::Text(text.into())] };
@@ -19,7 +22,7 @@ pub(crate) fn redirect_line(r: &mut Reader<'_, '_, '_>) -> Parsed {
     })
 }
 
-/// How the text of a target is read.
+/// Parser for the text of a redirect target.
 type Target = fn(&mut Reader<'_, '_, '_>, &str) -> Result<LogFormat, String>;
 
 fn parse(r: &mut Reader<'_, '_, '_>, target_of: Target) -> Parsed {

@@ -1,23 +1,24 @@
-//! Answers that a rule makes itself: `deny`, `tarpit`, `return`.
+//! Parses the actions that generate a response: `deny`, `tarpit` and `return`.
 
 use super::Reader;
 use super::reader::Parsed;
 use crate::model::ActionArg;
 
-/// `deny` and `tarpit`: any status is one that an error page exists for.
+/// Parses the arguments of `deny` and `tarpit`, which also accept `deny_status`.
 pub(crate) fn deny(r: &mut Reader<'_, '_, '_>) -> Parsed {
     reply(r, true)
 }
 
-/// `return`: status 200 by default.
+/// Parses the arguments of `return`, whose default status is 200.
 pub(crate) fn give_back(r: &mut Reader<'_, '_, '_>) -> Parsed {
     reply(r, false)
 }
 
-/// `[status N] [content-type T] [default-errorfiles | errorfile F | errorfiles N | file F | lf-file F |
-/// string T | lf-string F] [hdr NAME FORMAT]*`
+/// Parses an HTTP reply: `[status N] [content-type T] [default-errorfiles | errorfile F |
+/// errorfiles N | file F | lf-file F | string T | lf-string F] [hdr NAME FORMAT]*`.
 ///
-/// `status` and `deny_status` are kept apart; files are [`ActionArg::File`] with their bytes.
+/// `status` and `deny_status` are stored under separate keys. Files are read into
+/// [`ActionArg::File`].
 fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
     let mut args = Vec::new();
     let mut typed = None;
@@ -39,7 +40,8 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
                 if !(200..=599).contains(&code) {
                     return Err(format!("Unexpected status code '{code}'"));
                 }
-                // Alone, `deny_status` means an error page and `status` an empty answer.
+                // Without a payload, `deny_status` sends an error page, whereas `status` sends an
+                // empty response.
                 let key = if word == "status" { "status" } else { "deny_status" };
                 args.push(keyed(key, ActionArg::Int(code)));
             }
@@ -67,7 +69,7 @@ fn reply(r: &mut Reader<'_, '_, '_>, deny: bool) -> Parsed {
                 choose(&mut payload, key)?;
                 let path = r.word().ok_or_else(|| format!("'{word}' expects <file> as argument"))?;
                 let bytes = r.cx.read(path).map_err(|_| {
-                    // The stop is HAProxy's.
+                    // HAProxy ends this message with a full stop only for `errorfile`.
                     let stop = if key == "errorfile" { "." } else { "" };
                     format!("error opening file '{path}'{stop}")
                 })?;

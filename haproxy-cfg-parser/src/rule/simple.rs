@@ -1,4 +1,4 @@
-//! Actions whose arguments are a word or two.
+//! Parses the actions that take only a few simple arguments.
 
 use super::Reader;
 use super::reader::Parsed;
@@ -9,22 +9,22 @@ fn keyed(name: &'static str, text: &str) -> ActionArg {
     ActionArg::Keyed(name, Some(Box::new(ActionArg::Str(text.into()))))
 }
 
-/// No arguments.
+/// Parser for actions that take no arguments.
 pub(crate) fn none(_: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(Vec::new())
 }
 
-/// `EXPR`.
+/// Parses a single sample expression.
 pub(crate) fn expression(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Expr(r.expr()?)])
 }
 
-/// `EXPR` or a number.
+/// Parses a single integer or sample expression.
 pub(crate) fn number_or_expression(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![r.number_or_expr()?])
 }
 
-/// A number, decimal or hexadecimal, or an expression: marks and types of service.
+/// Parses the decimal or hexadecimal argument of `set-mark` and `set-tos`.
 pub(crate) fn mark(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [text] = r.exactly("expects exactly 1 argument (integer/hex value)")?;
     let number = match text.strip_prefix("0x").or_else(|| text.strip_prefix("0X")) {
@@ -36,7 +36,7 @@ pub(crate) fn mark(r: &mut Reader<'_, '_, '_>) -> Parsed {
         .map_err(|_| format!("invalid character starting at '{text}' (integer/hex value expected)"))
 }
 
-/// `auth [realm TEXT]`.
+/// Parses `auth [realm TEXT]`.
 pub(crate) fn auth(r: &mut Reader<'_, '_, '_>) -> Parsed {
     if !r.eat("realm") {
         return Ok(Vec::new());
@@ -45,7 +45,7 @@ pub(crate) fn auth(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![keyed("realm", realm)])
 }
 
-/// A log level or `silent`.
+/// Parses the argument of `set-log-level`: a log level or `silent`.
 pub(crate) fn log_level(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = "expects exactly 1 argument (log level name or 'silent')";
     let [level] = r.exactly(error)?;
@@ -55,13 +55,13 @@ pub(crate) fn log_level(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Str(level.into())])
 }
 
-/// A nice value from -1024 to 1024.
+/// Parses the argument of `set-nice`, clamping it to between -1024 and 1024.
 pub(crate) fn nice(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [text] = r.exactly("expects exactly 1 argument (integer value)")?;
     Ok(vec![ActionArg::Int(value::lenient_integer(text).clamp(-1024, 1024))])
 }
 
-/// `use-service NAME`.
+/// Parses `use-service NAME`.
 pub(crate) fn service(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("'use-service' expects a service name.")?;
     if name != "prometheus-exporter" && !(r.cx.lua && name.starts_with("lua.")) {
@@ -70,7 +70,7 @@ pub(crate) fn service(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Str(name.into())])
 }
 
-/// Words for an action that Lua registers.
+/// Collects the name and unparsed arguments of an action registered by Lua.
 pub(crate) fn lua(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let mut args = vec![ActionArg::Str(r.word.into())];
     while !r.at_end() {
@@ -79,25 +79,25 @@ pub(crate) fn lua(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `cache-use NAME`, `cache-store NAME`.
+/// Parses `cache-use NAME` and `cache-store NAME`.
 pub(crate) fn cache(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("expects a cache name")?;
     Ok(vec![ActionArg::Str(name.into())])
 }
 
-/// `send-spoe-group ENGINE GROUP`.
+/// Parses `send-spoe-group ENGINE GROUP`.
 pub(crate) fn spoe_group(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [engine, group] = r.exactly("expects a SPOE engine name and a SPOE group name")?;
     Ok(vec![ActionArg::Str(engine.into()), ActionArg::Str(group.into())])
 }
 
-/// `otel-group FILTER GROUP`.
+/// Parses `otel-group FILTER GROUP`.
 pub(crate) fn otel_group(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [filter, group] = r.exactly("expects the id of a filter and the name of a group")?;
     Ok(vec![ActionArg::Str(filter.into()), ActionArg::Str(group.into())])
 }
 
-/// `wait-for-body time T [at-least SIZE]`.
+/// Parses `wait-for-body time T [at-least SIZE]`.
 pub(crate) fn wait_for_body(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = "expects time <time> [ at-least <bytes> ]";
     let mut args = Vec::new();
@@ -128,7 +128,7 @@ fn time(text: &str) -> Result<ActionArg, String> {
     }
 }
 
-/// `set-timeout server|tunnel|client|... TIME|EXPR`.
+/// Parses `set-timeout server|tunnel|client|... TIME|EXPR`.
 pub(crate) fn set_timeout(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("expects exactly 2 arguments")?;
     let known = ["server", "tunnel", "client", "connect", "queue", "tarpit"];
@@ -154,7 +154,7 @@ pub(crate) fn set_timeout(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Keyed(name, Some(Box::new(value)))])
 }
 
-/// `pause TIME|EXPR`.
+/// Parses `pause TIME|EXPR`.
 pub(crate) fn pause(r: &mut Reader<'_, '_, '_>) -> Parsed {
     match time(r.peek()) {
         Ok(value) if !r.at_end() => {
@@ -165,7 +165,7 @@ pub(crate) fn pause(r: &mut Reader<'_, '_, '_>) -> Parsed {
     }
 }
 
-/// `normalize-uri NAME [strict]`.
+/// Parses `normalize-uri NAME [full] [strict]`.
 pub(crate) fn normalize_uri(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("missing argument <normalizer>")?;
     let known = [
@@ -191,7 +191,7 @@ pub(crate) fn normalize_uri(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `strict-mode on|off`.
+/// Parses `strict-mode on|off`.
 pub(crate) fn strict_mode(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [text] = r.exactly("expects exactly 1 argument")?;
     match text {
@@ -200,7 +200,7 @@ pub(crate) fn strict_mode(r: &mut Reader<'_, '_, '_>) -> Parsed {
     }
 }
 
-/// `do-resolve(VAR,RESOLVERS[,ipv4|ipv6]) EXPR`.
+/// Parses `do-resolve(VAR,RESOLVERS[,ipv4|ipv6]) EXPR`.
 pub(crate) fn do_resolve(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let error = || {
         format!(
@@ -221,7 +221,7 @@ pub(crate) fn do_resolve(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `silent-drop [rst-ttl N]`.
+/// Parses `silent-drop [rst-ttl N]`.
 pub(crate) fn silent_drop(r: &mut Reader<'_, '_, '_>) -> Parsed {
     if !r.eat("rst-ttl") {
         return Ok(Vec::new());
@@ -231,7 +231,7 @@ pub(crate) fn silent_drop(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Keyed("rst-ttl", Some(Box::new(ActionArg::Int(ttl))))])
 }
 
-/// `set-bandwidth-limit NAME [limit EXPR|SIZE] [period EXPR|TIME]`.
+/// Parses `set-bandwidth-limit NAME [limit EXPR|SIZE] [period EXPR|TIME]`.
 pub(crate) fn bandwidth(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [name] = r.exactly("missing bandwidth limitation filter name")?;
     let mut args = vec![ActionArg::Str(name.into())];
@@ -259,7 +259,7 @@ pub(crate) fn bandwidth(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `switch-mode http [proto NAME]`.
+/// Parses `switch-mode http [proto NAME]`.
 pub(crate) fn switch_mode(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [mode] = r.exactly("missing mode value")?;
     if mode != "http" {
@@ -273,12 +273,12 @@ pub(crate) fn switch_mode(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `expect-proxy layer4`, `expect-netscaler-cip layer4`.
+/// Parses `expect-proxy layer4` and `expect-netscaler-cip layer4`.
 pub(crate) fn layer4(r: &mut Reader<'_, '_, '_>) -> Parsed {
     if r.eat("layer4") { Ok(Vec::new()) } else { Err("only 'layer4' is supported".into()) }
 }
 
-/// `do-log [profile NAME]`.
+/// Parses `do-log [profile NAME]`.
 pub(crate) fn do_log(r: &mut Reader<'_, '_, '_>) -> Parsed {
     if !r.eat("profile") {
         return Ok(Vec::new());
@@ -287,7 +287,7 @@ pub(crate) fn do_log(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![keyed("profile", name)])
 }
 
-/// `attach-srv NAME [name EXPR]`.
+/// Parses `attach-srv NAME [name EXPR]`.
 pub(crate) fn attach_server(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let [server] = r.exactly("expects a server name")?;
     let mut args = vec![ActionArg::Str(server.into())];

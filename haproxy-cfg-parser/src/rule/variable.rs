@@ -1,4 +1,4 @@
-//! `set-var`, `set-var-fmt`, `unset-var`.
+//! Parses the `set-var`, `set-var-fmt` and `unset-var` actions.
 
 use super::Reader;
 use super::reader::Parsed;
@@ -24,7 +24,8 @@ fn name(r: &Reader<'_, '_, '_>) -> Result<(VarName, Vec<ActionArg>), String> {
     Ok((name, conditions))
 }
 
-/// `(VAR[,CONDITION]) EXPR`: [`ActionArg::Var`], [`ActionArg::Expr`], then conditions.
+/// Parses `set-var(VAR[,CONDITION]) EXPR` into an [`ActionArg::Var`], an [`ActionArg::Expr`] and
+/// the conditions.
 pub(crate) fn set_var(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let (name, conditions) = name(r)?;
     let mut args = vec![ActionArg::Var(name), ActionArg::Expr(r.expr()?)];
@@ -32,7 +33,8 @@ pub(crate) fn set_var(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `(VAR[,CONDITION]) [FORMAT]`: [`ActionArg::Var`], [`ActionArg::Format`], then conditions.
+/// Parses `set-var-fmt(VAR[,CONDITION]) [FORMAT]` into an [`ActionArg::Var`], an
+/// [`ActionArg::Format`] and the conditions.
 pub(crate) fn set_var_fmt(r: &mut Reader<'_, '_, '_>) -> Parsed {
     let (name, conditions) = name(r)?;
     let text = r.word().unwrap_or_default();
@@ -41,7 +43,7 @@ pub(crate) fn set_var_fmt(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(args)
 }
 
-/// `(VAR)`.
+/// Parses `unset-var(VAR)`.
 pub(crate) fn unset_var(r: &mut Reader<'_, '_, '_>) -> Parsed {
     Ok(vec![ActionArg::Var(name(r)?.0)])
 }

@@ -1,6 +1,8 @@
-//! The language as tables: one row per thing, with its signature, its place and a line of doc.
+//! The configuration language as tables: one entry per keyword, action, fetch or converter, with
+//! its signature, availability and a one-line description.
 //!
-//! What a row's thing does is the engine's; the two are joined by name.
+//! The tables only describe syntax. The engine implements the behaviour and matches entries by
+//! name.
 
 pub use crate::language::{Converter, Fetch, Row, Type, acl, converter, fetch, format, reach, section_of};
 pub use crate::rule::action::{self, Ruleset};
@@ -8,7 +10,7 @@ pub use crate::rule::action::{self, Ruleset};
 use crate::model::Class;
 use crate::section::keywords;
 
-/// Every row of every table, in no particular order.
+/// Returns the entries of all tables, in no particular order.
 pub fn rows() -> Vec<Row> {
     let mut rows: Vec<Row> = keywords::rows();
     rows.extend(

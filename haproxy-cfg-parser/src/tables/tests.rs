@@ -1,4 +1,4 @@
-//! Every row of every table: its name is its own, it has a doc, and its example parses.
+//! Checks that every table entry has a unique name, a description and an example that parses.
 
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
@@ -13,7 +13,7 @@ use std::collections::HashSet;
 use std::io;
 use std::path::Path;
 
-/// What examples may refer to.
+/// Sections that the examples may reference.
 const AROUND: &str = "\
 peers p
     peer a 127.0.0.1:1024
@@ -34,7 +34,7 @@ backend a
     server b 127.0.0.1:80 check
 ";
 
-/// The system, with a file that an example names.
+/// The real system plus a mock `otel.cfg`, which one example references.
 struct Example(SystemWorld);
 
 impl World for Example {
@@ -61,7 +61,7 @@ impl World for Example {
     }
 }
 
-/// The errors of a text.
+/// Parses `text` and returns its error messages.
 fn errors(text: &str) -> Vec<String> {
     let source = Source::new("t.cfg", text);
     let (_, diagnostics) = parse(&[source], &Example(SystemWorld::default()));
@@ -69,7 +69,7 @@ fn errors(text: &str) -> Vec<String> {
     alerts.map(|diagnostic| diagnostic.message).collect()
 }
 
-/// The line parses in one kind of proxy section at least.
+/// Asserts that the line parses in at least one kind of proxy section.
 fn parses_in_a_proxy(line: &str) {
     let in_section = |section: &str| {
         errors(&format!("{AROUND}{section}\n    mode http\n    server s0 127.0.0.1:80\n    {line}\n"))
@@ -86,7 +86,8 @@ fn parses_in_a_proxy(line: &str) {
 fn names_are_unique_and_documented() {
     let mut seen = HashSet::new();
     for row in rows() {
-        // Sections share words such as `bind`, and actions differ by ruleset only.
+        // Keywords such as `bind` occur in several sections and actions in several rule sets, so
+        // they are exempt from this uniqueness check.
         assert!(!row.doc.is_empty(), "{} has no doc", row.name);
         assert!(row.doc.ends_with('.'), "{}: {}", row.name, row.doc);
         if row.class != Class::Keyword && row.class != Class::Action {
@@ -124,7 +125,7 @@ fn examples_of_keywords_parse() {
     }
     for section in other::SECTIONS {
         for row in section.keywords {
-            // What a section cannot do without.
+            // Mandatory lines of each section.
             let needs = match section.name {
                 "fcgi-app" => "docroot /srv\n    ",
                 "acme" => "directory https://example.com\n    ",
@@ -163,7 +164,7 @@ fn examples_of_bind_and_server_options_parse() {
             "agent-check" => "agent-port 81",
             _ => "",
         };
-        // An argument in parentheses follows at once.
+        // An argument in parentheses follows the name without a space.
         let blank = if row.example.starts_with('(') { "" } else { " " };
         parses_in_a_proxy(&format!("server x 127.0.0.1:80 {}{blank}{} {verify}", row.name, row.example));
     }
@@ -186,7 +187,7 @@ fn examples_of_actions_parse() {
     assert_eq!(Ruleset::ALL.len(), 7);
 }
 
-/// An argument of a kind.
+/// Returns a valid argument of the given type.
 fn argument(param: Param) -> &'static str {
     match param {
         Param::Str => "1",
@@ -204,24 +205,25 @@ fn argument(param: Param) -> &'static str {
     }
 }
 
-/// The call with its first `count` arguments.
+/// Formats a call with its first `count` arguments.
 fn call(name: &str, signature: &Signature, count: usize) -> String {
     let mut args: Vec<_> = signature.params.iter().take(count).map(|param| argument(*param)).collect();
-    // The file of a map is read.
+    // Map files are read during parsing, so use a virtual map.
     if let (true, Some(file)) = (name == "map" || name.starts_with("map_"), args.first_mut()) {
         *file = "virt@map";
     }
     if let ("concat", Some(variable)) = (name, args.get_mut(1)) {
         *variable = "txn.v";
     }
-    // What it names must be there.
+    // The `acl` fetch must reference existing ACLs.
     if name == "acl" {
         args.fill("TRUE");
     }
     if args.is_empty() { name.to_owned() } else { format!("{name}({})", args.join(",")) }
 }
 
-/// Calls with the fewest and, but for flags that have a meaning of their own, the most arguments.
+/// Returns calls with the minimum and the maximum number of arguments. `regsub` and `set-var`
+/// always get the minimum, because their optional arguments only accept specific values.
 fn calls(name: &str, signature: &Signature) -> Vec<String> {
     let most = if matches!(name, "regsub" | "set-var") { signature.required } else { signature.params.len() };
     vec![
@@ -245,7 +247,7 @@ fn expressions_parse(expressions: &[String]) {
 
 #[test]
 fn fetches_parse() {
-    // `http_auth_group` needs a group to look for.
+    // `http_auth_group` needs a group name as its pattern.
     let rows = fetch::all().filter(|row| row.name != "http_auth_group");
     let all: Vec<_> = rows.flat_map(|row| calls(row.name, &Signature::parse(row.args))).collect();
     expressions_parse(&all);

@@ -1,4 +1,4 @@
-//! Converters of numbers and truth (manual 7.3.1).
+//! Arithmetic, bitwise and boolean converters (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Bool, Sint};

@@ -1,4 +1,4 @@
-//! Converters of bytes: hashes, encodings, ciphers (manual 7.3.1).
+//! Converters for binary data: hashes, encodings and ciphers (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Bin, Bool, Sint, Str};

@@ -1,4 +1,4 @@
-//! Converters that look a map file up (manual 7.3.1).
+//! Converters that look up a key in a map file (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Addr, Sint, Str};

@@ -1,4 +1,4 @@
-//! Converters (manual 7.3.1): name, arguments, type in and type out.
+//! Table of converters (manual 7.3.1), with their arguments and their input and output types.
 
 mod arithmetic;
 mod binary;
@@ -16,15 +16,15 @@ use std::sync::LazyLock;
 /// The signature of a converter.
 #[derive(Clone, Copy, Debug)]
 pub struct Converter {
-    /// The name.
+    /// Name of the converter, e.g. `lower`.
     pub name: &'static str,
-    /// The arguments, as `-dKcnv` prints them.
+    /// Argument signature, in the notation of `-dKcnv`.
     pub args: &'static str,
-    /// The type that it takes.
+    /// Type of the input sample.
     pub input: Type,
-    /// The type that it gives; [`Type::Any`] where it passes on what it took.
+    /// Type of the output sample; [`Type::Any`] for converters that pass their input through.
     pub output: Type,
-    /// What it does.
+    /// One-line description.
     pub doc: &'static str,
 }
 
@@ -38,7 +38,7 @@ const fn converter(
     Converter { name, args, input, output, doc }
 }
 
-/// Every converter.
+/// Returns an iterator over all converters.
 pub fn all() -> impl Iterator<Item = &'static Converter> {
     let families = [
         arithmetic::ROWS,
@@ -53,7 +53,7 @@ pub fn all() -> impl Iterator<Item = &'static Converter> {
     families.into_iter().flatten()
 }
 
-/// The converter of that name.
+/// Looks up a converter by name.
 pub fn find(name: &str) -> Option<&'static Converter> {
     static INDEX: LazyLock<HashMap<&str, &Converter>> =
         LazyLock::new(|| all().map(|converter| (converter.name, converter)).collect());

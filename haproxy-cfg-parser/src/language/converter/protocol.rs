@@ -1,4 +1,4 @@
-//! Converters that take messages of a protocol apart (manual 7.3.1).
+//! Converters that extract fields from protocol messages (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Addr, Any, Bin, Bool, Sint, Str};

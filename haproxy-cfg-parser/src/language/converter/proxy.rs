@@ -1,4 +1,5 @@
-//! Converters that reach into the running proxy (manual 7.3.1).
+//! Converters that read or modify run-time state, such as variables, captures and server status
+//! (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Addr, Any, Bool, Sint, Str};

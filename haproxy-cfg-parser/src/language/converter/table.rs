@@ -1,4 +1,4 @@
-//! Converters that look a stick table up (manual 7.3.1).
+//! Converters that look up a key in a stick table (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Any, Bool, Sint};

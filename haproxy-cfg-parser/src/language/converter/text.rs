@@ -1,4 +1,4 @@
-//! Converters of text (manual 7.3.1).
+//! String converters (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Any, Bin, Bool, Sint, Str};

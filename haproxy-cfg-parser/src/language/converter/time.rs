@@ -1,4 +1,4 @@
-//! Converters of times (manual 7.3.1).
+//! Date and time converters (manual 7.3.1).
 
 use super::{Converter, converter};
 use crate::language::Type::{Sint, Str};

@@ -1,4 +1,4 @@
-//! Fetches of stick-table counters (manual 7.3.3).
+//! Sample fetches for stick table counters (manual 7.3.3).
 
 use super::{Fetch, fetch};
 use crate::language::Type::{Any, Bool, Sint};

@@ -1,4 +1,4 @@
-//! Fetches of constants, counters of the process and the state of proxies (manual 7.3.2).
+//! Sample fetches for constants, process counters and proxy state (manual 7.3.2).
 
 use super::{Fetch, fetch};
 use crate::language::Type::{Any, Bin, Bool, Ipv4, Ipv6, Meth, Sint, Str};

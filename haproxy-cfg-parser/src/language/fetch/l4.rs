@@ -1,4 +1,4 @@
-//! Fetches of connections: addresses, ports, kernel values (manual 7.3.3).
+//! Layer 4 sample fetches: addresses, ports and kernel TCP statistics (manual 7.3.3).
 
 use super::{Fetch, fetch};
 use crate::language::Type::{Addr, Bin, Bool, Sint, Str};

@@ -1,4 +1,4 @@
-//! Fetches of TLS sessions and certificates (manual 7.3.4).
+//! Layer 5 sample fetches: TLS sessions and certificates (manual 7.3.4).
 
 use super::{Fetch, fetch};
 use crate::language::Type::{Bin, Bool, Sint, Str};

@@ -1,4 +1,4 @@
-//! Fetches of buffer contents (manual 7.3.5).
+//! Layer 6 sample fetches: buffer contents (manual 7.3.5).
 
 use super::{Fetch, fetch};
 use crate::language::Type::{Bin, Bool, Sint, Str};

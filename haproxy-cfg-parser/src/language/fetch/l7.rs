@@ -1,4 +1,4 @@
-//! Fetches of HTTP messages (manual 7.3.6).
+//! Layer 7 sample fetches: HTTP requests and responses (manual 7.3.6).
 
 use super::{Fetch, fetch};
 use crate::language::Type::{Addr, Bin, Bool, Ipv4, Meth, Sint, Str};

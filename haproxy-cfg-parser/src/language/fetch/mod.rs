@@ -1,4 +1,4 @@
-//! Sample fetches (manual 7.3): name, arguments, type, where each may stand.
+//! Table of sample fetches (manual 7.3), with their arguments, output types and availability.
 
 mod counters;
 mod internal;
@@ -14,15 +14,15 @@ use std::sync::LazyLock;
 /// The signature of a sample fetch.
 #[derive(Clone, Copy, Debug)]
 pub struct Fetch {
-    /// The name.
+    /// Name of the fetch, e.g. `req.hdr`.
     pub name: &'static str,
-    /// The arguments, as `-dKsmp` prints them.
+    /// Argument signature, in the notation of `-dKsmp`.
     pub args: &'static str,
-    /// The type of what it gives.
+    /// Type of the sample that the fetch returns.
     pub output: Type,
-    /// Where it may stand: bits of [`super::reach::Stage`].
+    /// Stages in which the fetch is available, as a bit mask of [`super::reach::Stage`].
     pub reach: u32,
-    /// What it gives.
+    /// One-line description.
     pub doc: &'static str,
 }
 
@@ -30,12 +30,12 @@ const fn fetch(name: &'static str, args: &'static str, output: Type, reach: u32,
     Fetch { name, args, output, reach, doc }
 }
 
-/// Every fetch.
+/// Returns an iterator over all sample fetches.
 pub fn all() -> impl Iterator<Item = &'static Fetch> {
     [internal::ROWS, l4::ROWS, counters::ROWS, l5::ROWS, l6::ROWS, l7::ROWS].into_iter().flatten()
 }
 
-/// The fetch of that name.
+/// Looks up a sample fetch by name.
 pub fn find(name: &str) -> Option<&'static Fetch> {
     static INDEX: LazyLock<HashMap<&str, &Fetch>> =
         LazyLock::new(|| all().map(|fetch| (fetch.name, fetch)).collect());

@@ -1,4 +1,4 @@
-//! Actions of TCP rulesets only.
+//! Actions that are only allowed in TCP rule sets.
 
 use super::{ANSWER, CONNECTION, Row, action};
 use crate::rule::*;

@@ -1,4 +1,4 @@
-//! Actions of HTTP rulesets only.
+//! Actions that are only allowed in HTTP rule sets.
 
 use super::{AFTER, HTTP, REQUEST, RESPONSE, Row, action};
 use crate::rule::*;

@@ -1,4 +1,5 @@
-//! Actions of rules: name, rulesets, arguments (manual 4.3, 4.4 of recent versions).
+//! Table of rule actions, with their rule sets and argument parsers (manual 4.3; 4.4 in recent
+//! versions).
 
 mod connection;
 mod http;
@@ -9,28 +10,28 @@ use crate::model::ActionArg;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// A list of rules that a section keeps.
+/// One of a proxy's lists of TCP or HTTP rules.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum Ruleset {
-    /// `tcp-request connection`.
+    /// `tcp-request connection` rules.
     TcpConnection,
-    /// `tcp-request session`.
+    /// `tcp-request session` rules.
     TcpSession,
-    /// `tcp-request content`.
+    /// `tcp-request content` rules.
     TcpContent,
-    /// `tcp-response content`.
+    /// `tcp-response content` rules.
     TcpResponse,
-    /// `http-request`.
+    /// `http-request` rules.
     HttpRequest,
-    /// `http-response`.
+    /// `http-response` rules.
     HttpResponse,
-    /// `http-after-response`.
+    /// `http-after-response` rules.
     HttpAfterResponse,
 }
 
 impl Ruleset {
-    /// Every ruleset.
+    /// All rule sets.
     pub const ALL: [Self; 7] = [
         Self::TcpConnection,
         Self::TcpSession,
@@ -41,7 +42,7 @@ impl Ruleset {
         Self::HttpAfterResponse,
     ];
 
-    /// The words that start its lines.
+    /// Returns the keyword that starts a rule of this set, e.g. `http-request`.
     pub fn keyword(self) -> &'static str {
         match self {
             Self::TcpConnection => "tcp-request connection",
@@ -71,7 +72,7 @@ const HTTP: u8 = REQUEST | RESPONSE | AFTER;
 
 type Parse = fn(&mut Reader<'_, '_, '_>) -> Result<Vec<ActionArg>, String>;
 
-/// A row: an action and the rulesets that it may stand in.
+/// Table entry for an action, with the mask of the rule sets that allow it.
 struct Row {
     name: &'static str,
     rulesets: u8,
@@ -92,21 +93,21 @@ const fn action(
     Row { name, rulesets, usage, parse, doc, example }
 }
 
-/// An action in one ruleset.
+/// Description of an action in one particular rule set.
 pub struct Action {
-    /// Ruleset and name, as in [`crate::model::Use`]: `http-request set-header`.
+    /// Rule set and action name, as in [`crate::model::Use`], e.g. `http-request set-header`.
     pub full_name: &'static str,
-    /// The name alone; `track-sc` and `sc-inc-gpc` stand without numbers and arguments.
+    /// Action name without numeric suffix or parentheses, e.g. `track-sc` or `sc-inc-gpc`.
     pub name: &'static str,
-    /// The ruleset.
+    /// Rule set in which the action is used.
     pub ruleset: Ruleset,
-    /// The name is followed by arguments in parentheses.
+    /// Whether the name is followed by arguments in parentheses.
     pub parens: bool,
-    /// The arguments.
+    /// Synopsis of the arguments, e.g. `NAME FORMAT`.
     pub usage: &'static str,
-    /// What it does.
+    /// One-line description.
     pub doc: &'static str,
-    /// A line that parses.
+    /// A valid example line.
     pub example: String,
     pub(crate) parse: Parse,
 }
@@ -116,7 +117,7 @@ static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
     rows.flat_map(|row| {
         let rulesets = Ruleset::ALL.into_iter().filter(|ruleset| row.rulesets & ruleset.bit() != 0);
         rulesets.map(|ruleset| Action {
-            // Made once for the life of the process.
+            // The table is built once per process, so the leak is bounded.
             full_name: Box::leak(format!("{} {}", ruleset.keyword(), row.name).into_boxed_str()),
             name: row.name,
             ruleset,
@@ -130,17 +131,17 @@ static ACTIONS: LazyLock<Vec<Action>> = LazyLock::new(|| {
     .collect()
 });
 
-/// Every action in every ruleset.
+/// Returns an iterator over all actions, with one entry per rule set that allows the action.
 pub fn all() -> impl Iterator<Item = &'static Action> {
     ACTIONS.iter()
 }
 
-/// The actions of a ruleset.
+/// Returns the actions allowed in a rule set.
 pub fn of(ruleset: Ruleset) -> impl Iterator<Item = &'static Action> {
     all().filter(move |action| action.ruleset == ruleset)
 }
 
-/// The action that a word names, and the text in its parentheses.
+/// Looks up the action named by `word`. Also returns the text in its parentheses, if any.
 pub(crate) fn find(ruleset: Ruleset, word: &str) -> Option<(&'static Action, Option<&str>)> {
     static INDEX: LazyLock<HashMap<(Ruleset, &str), &Action>> =
         LazyLock::new(|| all().map(|action| ((action.ruleset, action.name), action)).collect());
@@ -150,7 +151,7 @@ pub(crate) fn find(ruleset: Ruleset, word: &str) -> Option<(&'static Action, Opt
         None => (word, None),
     };
     let found = INDEX.get(&(ruleset, name)).filter(|row| row.parens || paren.is_none());
-    // `track-sc0`: the number belongs to the word.
+    // In `track-sc0`, the counter number is part of the action word.
     let digits = |word: &str| {
         word.strip_prefix("track-sc").is_some_and(|rest| rest.starts_with(|c: char| c.is_ascii_digit()))
     };

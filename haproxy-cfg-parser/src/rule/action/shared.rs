@@ -1,4 +1,4 @@
-//! Actions that stand in TCP and HTTP rulesets alike.
+//! Actions shared by the TCP and HTTP rule sets.
 
 use super::{AFTER, ANSWER, CONNECTION, CONTENT, HTTP, REQUEST, RESPONSE, Row, SESSION, TCP, action};
 use crate::rule::*;
