@@ -21,14 +21,14 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut Acme)) {
     }
 }
 
-/// Reads the line's only argument.
+/// Returns the line's single argument, or reports an error if there is not exactly one.
 fn word<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<&'a str> {
     let name = args.get(0);
     let good = expects(cx, args, &format!("'{name}' expects an argument.")) && !cx.too_many(args, 1);
     good.then(|| args.get(1))
 }
 
-/// `directory`, `contact`, `account-key`, `curves`.
+/// Parses `directory`, `contact`, `account-key` and `curves`.
 pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(text) = word(cx, args).map(str::to_owned) else { return };
     change(cx, |acme| match args.get(0) {
@@ -39,7 +39,7 @@ pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     });
 }
 
-/// What is passed on as it stands.
+/// Stores a single-argument setting without interpreting it.
 pub(crate) fn passed(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let section = crate::section::keywords::other::section("acme");
     let row = section.and_then(|section| section.keywords.iter().find(|row| row.name == args.get(0)));
@@ -48,7 +48,7 @@ pub(crate) fn passed(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `challenge KIND`, `keytype KIND`, `eab-mac-alg KIND`.
+/// Parses `challenge`, `keytype` and `eab-mac-alg`, which each take one of a fixed set of values.
 pub(crate) fn kind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (name, known) = match args.get(0) {
         "challenge" => ("challenge", &CHALLENGES[..]),
@@ -66,7 +66,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `bits COUNT`.
+/// Parses `bits COUNT`.
 pub(crate) fn bits(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let Some(text) = word(cx, args) else { return };
     match text.parse::<u32>() {
@@ -75,7 +75,7 @@ pub(crate) fn bits(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `reuse-key on|off`.
+/// Parses `reuse-key on|off`.
 pub(crate) fn reuse_key(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     match word(cx, args) {
         Some(text @ ("on" | "off")) => change(cx, |acme| acme.reuse_key = Some(text == "on")),
@@ -84,7 +84,7 @@ pub(crate) fn reuse_key(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `dns-delay TIME`, `dns-timeout TIME`.
+/// Parses `dns-delay TIME` and `dns-timeout TIME`.
 pub(crate) fn time(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let name = args.get(0);
     if word(cx, args).is_none() {
@@ -97,7 +97,7 @@ pub(crate) fn time(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     });
 }
 
-/// A section must say which server it asks.
+/// Reports `acme` sections that have no `directory` URL.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let silent = cx.config.acmes.iter();
     let silent = silent.filter(|acme| acme.directory.is_none() && !cx.broken.contains(&acme.place));

@@ -5,7 +5,7 @@ use crate::context::{Args, Cx};
 use crate::model::Cache;
 use crate::{Diagnostic, Severity, value};
 
-/// The largest cache, in megabytes.
+/// Maximum value of `total-max-size`, in megabytes.
 const LARGEST: u64 = 4095;
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
@@ -13,7 +13,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     cx.config.caches.push(Cache { name: name.to_owned(), place, refused, ..Cache::default() });
 }
 
-/// A line of the cache that was opened last.
+/// Parses a line of the current `cache` section.
 pub(crate) fn line(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (word, text) = (args.get(0), args.get(1));
     if cx.too_many(args, 1) {
@@ -41,7 +41,7 @@ pub(crate) fn line(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
         }
     };
     let fatal = matches!(word, "total-max-size" | "max-object-size");
-    // HAProxy labels it a warning, and stops.
+    // HAProxy labels an invalid size as a warning but then exits, so report it as an error.
     let severity = if fatal { Severity::Alert } else { Severity::Warning };
     cx.report(severity, args.span(1), format!("{here}: {wrong}"));
     if fatal {
@@ -49,7 +49,7 @@ pub(crate) fn line(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// What the section lacks is no finding of its own.
+/// Marks the current cache as invalid, which suppresses follow-up errors about its size.
 fn refuse(cx: &mut Cx<'_>) {
     if let Some(cache) = cx.config.caches.last_mut() {
         cache.refused = true;
@@ -66,7 +66,7 @@ fn set(cache: &mut Cache, word: &str, number: u64, text: &str) {
     }
 }
 
-/// Caches without a size, or with objects that are too large for it.
+/// Reports caches that have no size, or whose `max-object-size` exceeds half of their size.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     for cache in cx.config.caches.iter().filter(|cache| !cache.refused) {

@@ -6,7 +6,7 @@ use crate::context::{Args, Cx};
 use crate::model::{CrtLoad, CrtStore};
 use crate::suggest;
 
-/// Words of a `load` line; each has one argument.
+/// Options of a `load` line; each takes one argument.
 const OPTIONS: [&str; 13] = [
     "acme",
     "alias",
@@ -28,7 +28,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     cx.config.crt_stores.push(CrtStore { name: name.to_owned(), place, ..CrtStore::default() });
 }
 
-/// `crt-base FOLDER`, `key-base FOLDER`.
+/// Parses `crt-base DIR` and `key-base DIR`.
 pub(crate) fn folder(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
     if !expects(cx, args, &format!("'{word}' requires a <path> argument.")) || cx.too_many(args, 1) {
@@ -43,7 +43,7 @@ pub(crate) fn folder(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `load crt FILE OPTIONS`.
+/// Parses `load crt FILE OPTIONS`.
 pub(crate) fn load(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let mut load = CrtLoad { place: cx.place.clone(), ..CrtLoad::default() };
     let mut index = 1;

@@ -1,40 +1,40 @@
-//! The `defaults` sections so far, and who may start from which (manual 4).
+//! Tracks `defaults` sections and checks which proxies may inherit from them (manual 4).
 
 use super::draft::Draft;
 use crate::context::{Args, Cx, Heirs};
 use crate::model::{NamedDefaults, Place, Proxy, ProxyKind};
 use std::collections::HashMap;
 
-/// The `defaults` sections so far.
+/// The `defaults` sections parsed so far.
 #[derive(Default)]
 pub(crate) struct Defaults {
     all: Vec<Base>,
-    /// The place in `all` of the last: what later sections start from that name none.
+    /// Index in `all` of the most recent section, which proxies without `from` inherit from.
     latest: Option<usize>,
     named: HashMap<String, usize>,
 }
 
-/// A `defaults` section.
+/// A `defaults` section and a record of how it is inherited.
 struct Base {
     draft: Draft,
-    /// Sections start from it by its name ...
+    /// Whether a section inherits from this one by name, with `from`.
     explicit: bool,
-    /// ... or since it is the last.
+    /// Whether a proxy inherits from this section implicitly, because it was the most recent one.
     implicit: bool,
     heirs: Heirs,
 }
 
-/// The section that is about to start from one.
+/// A section that is about to inherit from a `defaults` section.
 #[derive(Clone, Copy)]
 pub(super) struct Heir {
     pub(super) kind: ProxyKind,
     pub(super) is_defaults: bool,
-    /// The proxy names its `defaults`.
+    /// Whether the section names its `defaults` with `from`.
     pub(super) explicit: bool,
 }
 
 impl Defaults {
-    /// Keeps a section for later ones.
+    /// Stores a finished `defaults` section for later sections to inherit from.
     pub(super) fn push(&mut self, draft: Draft) {
         let index = self.all.len();
         if !draft.proxy.name.is_empty() {
@@ -44,13 +44,14 @@ impl Defaults {
         self.all.push(Base { draft, explicit: false, implicit: false, heirs: Heirs::default() });
     }
 
-    /// The proxies that start from `defaults` sections, by the names of these.
+    /// Returns the frontend/backend capabilities of the inheriting proxies, by `defaults` section
+    /// name.
     pub(super) fn heirs(&self) -> HashMap<String, Heirs> {
         let used = self.all.iter().filter(|base| base.heirs.frontend || base.heirs.backend);
         used.map(|base| (base.draft.proxy.name.clone(), base.heirs)).collect()
     }
 
-    /// The sections that have a name, in their order.
+    /// Returns the named `defaults` sections, in configuration order.
     pub(super) fn finish(self) -> Vec<NamedDefaults> {
         let named = self.all.into_iter().filter(|base| !base.draft.proxy.name.is_empty());
         let keep = |Base { draft, heirs, .. }: Base| NamedDefaults {
@@ -62,22 +63,23 @@ impl Defaults {
         named.map(keep).collect()
     }
 
-    /// The last.
+    /// Returns the index of the most recent `defaults` section.
     pub(super) fn latest(&self) -> Option<usize> {
         self.latest
     }
 
-    /// The one of that name.
+    /// Returns the index of the `defaults` section with this name.
     pub(super) fn named(&self, name: &str) -> Option<usize> {
         self.named.get(name).copied()
     }
 
-    /// Where one stands that a section has named.
+    /// Returns the location of the section at `index` if a `from` clause references it.
     pub(super) fn referenced(&self, index: usize) -> Option<&Place> {
         self.all.get(index).filter(|base| base.explicit).map(|base| &base.draft.proxy.place)
     }
 
-    /// What a section starts from, once it is clear that it may; it is told where it may not.
+    /// Records that `heir` inherits from the section at `index` and returns that section. Reports a
+    /// diagnostic if the inheritance is ambiguous or not allowed.
     pub(super) fn bequeath(
         &mut self,
         index: usize,
@@ -91,7 +93,7 @@ impl Defaults {
             base.judge(heir, cx, args);
             return Some(&base.draft);
         };
-        // HAProxy calls it an alert and goes on.
+        // HAProxy labels this an alert but continues, so report it as a warning.
         let text = format!(
             "defaults section '{}' (declared at {}) is explicitly referenced by another proxy and implicitly used here. \
              To avoid any ambiguity don't mix both usage. Add a last defaults section not explicitly used or always use \
@@ -114,7 +116,7 @@ impl Base {
         }
     }
 
-    /// Rules and captures go only to who can run them.
+    /// Reports an error if `heir` would inherit rules or captures that it cannot use.
     fn judge(&self, heir: Heir, cx: &mut Cx<'_>, args: &Args<'_>) {
         let proxy = &self.draft.proxy;
         let mut refuse = |text: &str, at: Option<&Place>| {
@@ -158,7 +160,7 @@ impl Base {
         if (heir.is_defaults || is_backend)
             && !(proxy.request_slots.is_empty() && proxy.response_slots.is_empty())
         {
-            // The word is HAProxy's.
+            // The misspelling "capptures" matches HAProxy's message.
             refuse(
                 "backend or defaults sections cannot inherit from a defaults section defining capptures",
                 place,
@@ -168,7 +170,7 @@ impl Base {
 }
 
 impl Proxy {
-    /// The section has rules of any ruleset.
+    /// Returns true if the section has any TCP or HTTP rules.
     pub(crate) fn has_rules(&self) -> bool {
         let sets = [
             &self.http_request,

@@ -1,4 +1,4 @@
-//! A proxy section while it is read, and the `defaults` that it starts from.
+//! State of a proxy or `defaults` section while it is being parsed.
 
 use crate::context::{Acls, Args, Cx, NamedAcls};
 use crate::model::{Place, Proxy, ProxyKind, ServerLine};
@@ -7,39 +7,39 @@ use crate::section::inherit::inherit;
 use crate::{Severity, value};
 use std::collections::HashMap;
 
-/// A proxy being read.
+/// A proxy or `defaults` section that is still being parsed.
 #[derive(Clone, Debug)]
 pub(crate) struct Draft {
     /// True for a `defaults` section.
     pub(crate) is_defaults: bool,
-    /// What it says so far.
+    /// Settings parsed so far.
     pub(crate) proxy: Proxy,
-    /// The template of its servers.
+    /// Current `default-server` options, from which each `server` line starts.
     pub(crate) default_server: ServerLine,
-    /// ACLs seen so far.
+    /// ACLs declared so far.
     pub(crate) acls: Acls,
-    /// The last kind of rule seen, for warnings about order.
+    /// Kinds of rules seen so far, used to warn about misordered rules.
     pub(crate) order: super::proxy::order::Order,
-    /// Where its log option stands.
+    /// Location of the line that set the log option, such as `option httplog`.
     pub(crate) log_option: Option<Place>,
-    /// Names of its servers, and the lines of the first of each.
+    /// Line number of the first declaration of each server name.
     pub(crate) server_names: HashMap<String, u32>,
-    /// Custom ids of its servers: the name and place of each.
+    /// Name and location of the server that uses each explicit `id`.
     pub(crate) server_ids: HashMap<u32, (String, Place)>,
-    /// Custom ids of its `bind` lines: the address and place of each.
+    /// Address and location of the `bind` line that uses each explicit `id`.
     pub(crate) bind_ids: HashMap<u32, (String, Place)>,
-    /// Its `http-check` and `tcp-check` lines, and whether `option httpchk` and `tcp-check` turned them on.
+    /// State of the `http-check` and `tcp-check` rules, including whether an option enables them.
     pub(crate) checks: super::proxy::check::Checks,
 }
 
 impl Draft {
-    /// `frontend 'web'`, as messages name it.
+    /// Formats the section as diagnostics refer to it, e.g. `frontend 'web'`.
     pub(crate) fn title(&self) -> String {
         let kind = if self.kind() == "listen" { "proxy" } else { self.kind() };
         format!("{kind} '{}'", self.proxy.name)
     }
 
-    /// The word that started the section.
+    /// Returns the keyword that started the section.
     pub(crate) fn kind(&self) -> &'static str {
         match self.proxy.kind {
             _ if self.is_defaults => "defaults",
@@ -47,7 +47,8 @@ impl Draft {
         }
     }
 
-    /// A section of the same name for lines that change nothing. It has the ACLs until they are given back.
+    /// Creates a scratch copy of the section, used to validate lines that must have no effect. The
+    /// ACLs move to the copy, and the caller must move them back.
     pub(crate) fn aside(&mut self, cx: &Cx<'_>) -> Self {
         let mut aside = Self::new(self.proxy.kind, cx);
         aside.proxy.name.clone_from(&self.proxy.name);
@@ -75,7 +76,7 @@ impl Draft {
     }
 }
 
-/// Opens `defaults [NAME] [from NAME]`, `frontend NAME [from NAME]` and the like.
+/// Parses a section header such as `defaults [NAME] [from NAME]` or `frontend NAME [from NAME]`.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) -> Option<Draft> {
     let (section, kind) = match args.get(0) {
         "frontend" => ("frontend", ProxyKind::Frontend),
@@ -94,7 +95,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
         cx.wrong(args, 0, format!("'{section}' expects an <id> argument"));
         return None;
     }
-    // HAProxy takes any word for the name of a defaults section.
+    // HAProxy allows any character in the name of a `defaults` section.
     if let Some(c) = value::not_in_name(name).filter(|_| !is_defaults) {
         cx.wrong(args, 1, format!("character '{c}' is not permitted in '{section}' name '{name}'."));
         return None;
@@ -152,7 +153,8 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>, defaults: &mut Defaults) ->
     Some(draft)
 }
 
-/// An error if an earlier proxy of that name may be meant as well, and a warning if there is any; no kind: for defaults.
+/// Checks a new section's name against earlier sections: overlapping capabilities are an error, and
+/// any other clash is a warning. `kind` is `None` for `defaults`.
 fn duplicate(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &str) {
     let this = kind.map_or("defaults", ProxyKind::title);
     let covers = |other: ProxyKind| {
@@ -183,14 +185,14 @@ fn duplicate(cx: &mut Cx<'_>, args: &Args<'_>, kind: Option<ProxyKind>, name: &s
     }
 }
 
-/// The end of a warning about a name that another section has.
+/// Formats the end of the warning about a duplicate section name.
 pub(super) fn dangerous(other: &str, name: &str, place: &Place) -> String {
     format!(
         "{other} '{name}' declared at {place}. This is dangerous and will not be supported anymore in version 3.3."
     )
 }
 
-/// What a section takes over from its defaults.
+/// Creates a new section that inherits from the `defaults` section `base`.
 fn start_from(base: &Draft, kind: ProxyKind, is_defaults: bool, place: Place) -> Draft {
     let mut draft = base.clone();
     inherit(&mut draft.proxy, kind, is_defaults, place);
@@ -203,7 +205,8 @@ fn start_from(base: &Draft, kind: ProxyKind, is_defaults: bool, place: Place) ->
     draft
 }
 
-/// Ends a section: a defaults section is kept for later ones, a proxy goes to the result.
+/// Finishes a section: stores a `defaults` section for inheritance, or adds a proxy to the
+/// configuration.
 pub(super) fn close(cx: &mut Cx<'_>, draft: Draft, defaults: &mut Defaults) {
     if draft.is_defaults {
         return defaults.push(draft);

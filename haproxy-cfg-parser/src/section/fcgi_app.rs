@@ -22,7 +22,7 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut FcgiApp)) {
     }
 }
 
-/// `docroot PATH`, `index FILE`, `path-info REGEX`.
+/// Parses `docroot PATH`, `index FILE` and `path-info REGEX`.
 pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (word, text) = (args.get(0), args.get(1));
     let what = match word {
@@ -46,7 +46,7 @@ pub(crate) fn text(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     });
 }
 
-/// `log-stderr ADDRESS FACILITY ...`.
+/// Parses `log-stderr ADDRESS FACILITY ...`.
 pub(crate) fn log_stderr(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let app = cx.config.fcgi_apps.last_mut();
     let mut logs: Vec<LogTarget> = app.map(|app| std::mem::take(&mut app.log_stderr)).unwrap_or_default();
@@ -54,7 +54,7 @@ pub(crate) fn log_stderr(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     change(cx, |app| app.log_stderr = logs);
 }
 
-/// `acl NAME TEST`.
+/// Parses `acl NAME TEST`.
 pub(crate) fn acl(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let mut known = std::mem::take(&mut cx.acls);
     let acl = acl::read(cx, &mut known, args);
@@ -64,7 +64,7 @@ pub(crate) fn acl(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `pass-header NAME [if|unless CONDITION]`.
+/// Parses `pass-header NAME [if|unless CONDITION]`.
 pub(crate) fn pass_header(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if !expects(cx, args, "'pass-header' expects <name> as arguments.") {
         return;
@@ -74,7 +74,7 @@ pub(crate) fn pass_header(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     change(cx, |app| app.pass_headers.push((name, condition)));
 }
 
-/// `set-param NAME FORMAT [if|unless CONDITION]`.
+/// Parses `set-param NAME FORMAT [if|unless CONDITION]`.
 pub(crate) fn set_param(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if args.get(2).is_empty() {
         cx.wrong(args, 0, "'set-param' expects <name> and <value> as arguments.");
@@ -90,7 +90,7 @@ pub(crate) fn set_param(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// The condition at word `at`, if there is one; none, and an error, if it is wrong.
+/// Parses the optional condition at word `at`. Returns `None` after reporting an error.
 fn condition(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<Option<Condition>> {
     let name = args.get(1);
     if !args.has(at) {
@@ -110,7 +110,7 @@ fn condition(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<Option<Condi
     read.map(Some).map_err(|reason| cx.wrong(args, at, format!("'{name}' : {reason}."))).ok()
 }
 
-/// `option NAME`.
+/// Parses `option NAME`.
 pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
     let (here, on) = (cx.here(), *modifier == Modifier::Set);
     match args.get(1) {
@@ -138,7 +138,7 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
     }
 }
 
-/// A backend whose application is unknown.
+/// Reports a `use-fcgi-app` line that names an undefined application.
 pub(crate) fn unknown(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>) {
     let apps = proxy.others.iter().filter(|(word, ..)| *word == "use-fcgi-app" && proxy.kind.is_backend());
     for (_, words, place) in apps {
@@ -151,7 +151,8 @@ pub(crate) fn unknown(cx: &Cx<'_>, proxy: &Proxy, findings: &mut Vec<Diagnostic>
     }
 }
 
-/// Applications without scripts, and backends whose application has no server.
+/// Reports applications without `docroot`, and backends that have a FastCGI application but no
+/// FastCGI server or vice versa.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     let mut alert = |place, message| {
@@ -175,7 +176,7 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
                 alert(place.clone(), text);
             }
         } else if proxy.mode != Mode::Http {
-            // Said already: a protocol of HTTP.
+            // `proto fcgi` outside HTTP mode is reported by the mode checks.
         } else if let Some(server) = proxy.servers.iter().find(|server| speaks(server)) {
             let text = format!("proxy '{name}': FCGI server '{}' has no FCGI app configured.", server.name);
             alert(server.place.clone(), text);

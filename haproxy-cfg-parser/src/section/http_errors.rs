@@ -5,7 +5,8 @@ use crate::context::{Args, Cx};
 use crate::model::{Class, HttpErrors};
 use crate::value;
 
-/// Opens a set; false, and an error, if it has no usable name.
+/// Opens an `http-errors` section. Reports an error and returns false if its name is missing or
+/// invalid.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
@@ -26,7 +27,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     true
 }
 
-/// A line of the set that was opened last.
+/// Parses a line of the current `http-errors` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     if args.get(0) != "errorfile" {
         super::other::unknown(cx, args, "http-errors", None);

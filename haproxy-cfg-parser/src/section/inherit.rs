@@ -1,14 +1,15 @@
-//! What a section takes over from a `defaults` section (manual 4).
+//! Inheritance of settings from a `defaults` section (manual 4).
 
 use crate::model::{Acl, Condition, Mode, NamedDefaults, Place, Proxy, ProxyKind, Rule, Test};
 use crate::value;
 use std::collections::HashSet;
 
 impl NamedDefaults {
-    /// The backend that an empty section of that name would be which starts from this one (management guide 9.3 "add backend").
+    /// Creates an empty backend that inherits from this section (management guide 9.3 "add
+    /// backend").
     ///
     /// # Errors
-    /// Why no backend may be made of it.
+    /// Returns a message if `name` is invalid or the section has frontend-only rules or captures.
     pub fn backend(&self, name: &str, mode: Option<Mode>) -> Result<Proxy, String> {
         if let Some(c) = value::not_in_name(name) {
             return Err(format!("character '{c}' is not permitted in backend name '{name}'."));
@@ -31,14 +32,15 @@ impl NamedDefaults {
     }
 }
 
-/// Makes of a copy of a `defaults` section what a section of that kind, which begins at `place`, takes over from it.
+/// Converts a copy of a `defaults` section into the initial state of a section of `kind` declared
+/// at `place`, dropping the settings that are not inherited.
 pub(super) fn inherit(proxy: &mut Proxy, kind: ProxyKind, is_defaults: bool, place: Place) {
     proxy.kind = kind;
     proxy.place = place;
     proxy.id = None;
     proxy.description = None;
     if is_defaults {
-        // Rules stay with the defaults section that has them.
+        // A `defaults` section does not inherit rules from another.
         for rules in rulesets(proxy) {
             rules.clear();
         }
@@ -69,7 +71,8 @@ fn rulesets(proxy: &mut Proxy) -> [&mut Vec<Rule>; 7] {
     ]
 }
 
-/// ACLs of a defaults section are seen by its own rules only: they get a name that no file can write.
+/// Renames inherited ACLs so that only the inherited rules can reference them. The new names
+/// contain spaces, so they cannot clash with the proxy's own.
 fn seclude_acls(proxy: &mut Proxy) {
     if proxy.acls.is_empty() {
         return;

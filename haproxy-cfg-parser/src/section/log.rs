@@ -11,7 +11,7 @@ const FACILITIES: [&str; 24] = [
     "local7",
 ];
 
-/// Parses a `log` line into `logs`. `global`: it stands in the global section.
+/// Parses a `log` line into `logs`. `global` is true in the `global` section.
 pub(crate) fn line(
     cx: &mut Cx<'_>,
     logs: &mut Vec<LogTarget>,
@@ -29,7 +29,7 @@ pub(crate) fn line(
     read(cx, "log", logs, args, global);
 }
 
-/// A line of the same words under another name.
+/// Parses a directive that has the same syntax as `log`, such as `log-stderr`.
 pub(crate) fn line_of(cx: &mut Cx<'_>, name: &str, logs: &mut Vec<LogTarget>, args: &Args<'_>) {
     read(cx, name, logs, args, false);
 }
@@ -121,7 +121,7 @@ fn target(cx: &Cx<'_>, args: &Args<'_>, global: bool) -> Result<LogTarget, (usiz
     Ok(target)
 }
 
-/// The framing of a name.
+/// Parses the argument of a `log` line's `format` option.
 pub(crate) fn framing(name: &str) -> Option<LogFraming> {
     Some(match name {
         "local" => LogFraming::Local,
@@ -136,7 +136,7 @@ pub(crate) fn framing(name: &str) -> Option<LogFraming> {
     })
 }
 
-/// `RANGES:SIZE`, e.g. `1,3-4:10`.
+/// Parses the argument of `sample`: `RANGES:SIZE`, e.g. `1,3-4:10`.
 fn sample(text: &str) -> Result<(Vec<(u32, u32)>, u32), String> {
     let (ranges, size) = text.split_once(':').ok_or("Missing sample size")?;
     let size: u32 = size.parse().ok().filter(|size| *size > 0).ok_or("Wrong sample size")?;

@@ -9,14 +9,14 @@ use crate::section::keywords::bind as table;
 use crate::value::{self, TimeError};
 use crate::{Diagnostic, Severity, suggest};
 
-/// What `option host` may do with the host's name (manual 3.10).
+/// Valid arguments of `option host` (manual 3.10).
 const HOSTS: [&str; 4] = ["append", "fill", "keep", "replace"];
 
-/// Options of a `bind` line that a UDP socket has, too.
+/// `bind` options that `dgram-bind` also accepts.
 const DATAGRAM: [&str; 4] = ["interface", "name", "namespace", "transparent"];
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
-    // Two sections of the same kind are reported where all sections are opened.
+    // Duplicate `log-forward` names are reported by `other::open`.
     if !cx.named_at.contains_key(&("log-forward", name.to_owned())) {
         let start = format!("Parsing [{}]:", cx.place);
         if let Some((kind, place)) = cx.proxies.get(name).and_then(|known| known.first()) {
@@ -31,7 +31,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
             cx.report(Severity::Warning, None, message);
         }
     }
-    // A log-forward section is a frontend as well.
+    // A `log-forward` section shares the frontend namespace.
     cx.declare(ProxyKind::Frontend, name);
     let place = cx.place.clone();
     cx.config.log_forwards.push(LogForward { name: name.to_owned(), place, ..LogForward::default() });
@@ -43,7 +43,7 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut LogForward)) {
     }
 }
 
-/// `maxconn COUNT`, `backlog COUNT`.
+/// Parses `maxconn COUNT` and `backlog COUNT`.
 pub(crate) fn count(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
     if args.get(1).is_empty() {
@@ -57,7 +57,7 @@ pub(crate) fn count(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `bind ADDRESS OPTIONS`: TCP. HAProxy passes over one without an address.
+/// Parses `bind ADDRESS OPTIONS` (TCP). Like HAProxy, ignores a line without an address.
 pub(crate) fn bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let text = args.get(1);
     if text.is_empty() {
@@ -70,7 +70,7 @@ pub(crate) fn bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     change(cx, |section| section.binds.push(Bind { addresses, options, place }));
 }
 
-/// `dgram-bind ADDRESS OPTIONS`: UDP.
+/// Parses `dgram-bind ADDRESS OPTIONS` (UDP).
 pub(crate) fn datagrams(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let text = args.get(1);
     if text.is_empty() {
@@ -113,7 +113,7 @@ pub(crate) fn datagrams(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     change(cx, |section| section.datagrams.push(Bind { addresses, options, place }));
 }
 
-/// `timeout client TIME`.
+/// Parses `timeout client TIME`.
 pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if name != "client" {
@@ -135,7 +135,7 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `log ADDRESS FACILITY ...`.
+/// Parses `log ADDRESS FACILITY ...`.
 pub(crate) fn log(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
     let section = cx.config.log_forwards.last_mut();
     let mut logs: Vec<LogTarget> =
@@ -144,7 +144,7 @@ pub(crate) fn log(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
     change(cx, |section| section.logs = logs);
 }
 
-/// `option NAME`.
+/// Parses `option NAME`.
 pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
     let on = *modifier == Modifier::Set;
     match (args.get(1), args.get(2)) {
@@ -164,7 +164,7 @@ pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) 
     }
 }
 
-/// Sections that nothing can reach.
+/// Warns about `log-forward` sections that have neither `bind` nor `dgram-bind`.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let deaf = cx.config.log_forwards.iter().filter(|section| {
         section.binds.is_empty() && section.datagrams.is_empty() && !cx.broken.contains(&section.place)

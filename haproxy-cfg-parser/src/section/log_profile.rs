@@ -7,7 +7,7 @@ use crate::expr::{self, Site};
 use crate::model::{LogProfile, LogStep};
 use crate::suggest;
 
-/// Moments at which something is logged, and the one for all others.
+/// Logging steps accepted by `on`; `any` is the fallback for all other steps.
 const STEPS: [&str; 8] = ["accept", "any", "close", "connect", "error", "quic-init", "request", "response"];
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
@@ -15,7 +15,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     cx.config.log_profiles.push(LogProfile { name: name.to_owned(), place, ..LogProfile::default() });
 }
 
-/// `log-tag TEXT`.
+/// Parses `log-tag TEXT`.
 pub(crate) fn tag(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if expects(cx, args, "'log-tag' expects a tag for use in syslog.") && !cx.too_many(args, 1) {
         let tag = args.get(1).to_owned();
@@ -25,7 +25,7 @@ pub(crate) fn tag(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `on STEP [drop] [format FORMAT] [sd FORMAT]`.
+/// Parses `on STEP [drop] [format FORMAT] [sd FORMAT]`.
 pub(crate) fn on(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(1);
     let Some(step) = STEPS.into_iter().find(|step| *step == word) else {

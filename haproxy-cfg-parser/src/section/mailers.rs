@@ -5,7 +5,7 @@ use crate::model::{Address, Class, Host, Mailers};
 use crate::{Diagnostic, Severity, value};
 use std::collections::HashSet;
 
-/// Opens a section; false, and an error, if it has no usable name.
+/// Opens a `mailers` section. Reports an error and returns false if its name is missing or invalid.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
@@ -29,7 +29,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     true
 }
 
-/// A line of the section that was opened last.
+/// Parses a line of the current `mailers` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     match args.get(0) {
         "mailer" => {
@@ -90,7 +90,7 @@ fn timeout(cx: &mut Cx<'_>, args: &Args<'_>) {
     }
 }
 
-/// Sections that no proxy sends alerts by.
+/// Warns about `mailers` sections that no proxy's `email-alert` uses.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let alerts = cx.config.proxies.iter().filter(|proxy| !proxy.disabled).map(|proxy| &proxy.email_alert);
     let complete = alerts.filter(|alert| alert.from.is_some() && alert.to.is_some());

@@ -1,4 +1,4 @@
-//! Sections: which one a line belongs to, and what opens and closes them.
+//! Opens and closes sections, and dispatches each line to the current section's parser.
 
 pub(crate) mod acme;
 pub(crate) mod bind;
@@ -33,10 +33,10 @@ use crate::model::{Class, Place};
 use defaults::Defaults;
 use draft::Draft;
 
-/// The section that lines belong to.
+/// The section currently being parsed.
 #[derive(Default)]
 enum Current {
-    /// Before the first section, or in one whose first line was wrong.
+    /// Before the first section, or in a section whose header was invalid.
     #[default]
     None,
     Global,
@@ -49,17 +49,17 @@ enum Current {
     Other(&'static keywords::other::Section),
 }
 
-/// The section being read, and what `defaults` sections have said.
+/// Section parsing state: the current section and the `defaults` sections seen so far.
 #[derive(Default)]
 pub(crate) struct Sections {
     current: Current,
     defaults: Defaults,
-    /// Where the section starts, and how many errors there were before.
+    /// Location of the current section's header and the error count at that point.
     started: (Place, usize),
 }
 
 impl Sections {
-    /// A line that is no directive.
+    /// Parses a line other than a preprocessor directive.
     pub(crate) fn line(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) {
         if self.header(cx, args) {
             return;
@@ -82,7 +82,7 @@ impl Sections {
         }
     }
 
-    /// Opens a section if the line starts one.
+    /// Opens a new section and returns true if the line is a section header.
     fn header(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
         let name = args.get(0);
         match name {
@@ -165,13 +165,13 @@ impl Sections {
         self.started = (cx.place.clone(), cx.errors());
     }
 
-    /// A section does not go on in the next file.
+    /// Closes the current section, because sections do not span files.
     pub(crate) fn end_of_file(&mut self, cx: &mut Cx<'_>) {
         self.close(cx);
         self.current = Current::None;
     }
 
-    /// After the last file.
+    /// Finalises the `defaults` and `resolvers` sections after the last file.
     pub(crate) fn finish(&mut self, cx: &mut Cx<'_>) {
         self.close(cx);
         let defaults = std::mem::take(&mut self.defaults);

@@ -1,19 +1,19 @@
-//! `no` and `default` before a keyword.
+//! The `no` and `default` keyword prefixes.
 
 use crate::context::{Args, Cx};
 
-/// What stands before the keyword.
+/// Prefix of a keyword.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Modifier {
-    /// Nothing.
+    /// No prefix.
     Set,
-    /// `no`.
+    /// `no`: disables the setting.
     No,
-    /// `default`.
+    /// `default`: restores the built-in default.
     Default,
 }
 
-/// Words that may follow `no`.
+/// Keywords that accept a `no` or `default` prefix.
 const NEGATED: &[&str] = &[
     "option",
     "log",
@@ -24,7 +24,8 @@ const NEGATED: &[&str] = &[
     "numa-cpu-mapping",
 ];
 
-/// Takes the modifier off a line; none, and an error, if the keyword has no such form.
+/// Strips the `no` or `default` prefix from a line. Reports an error and returns `None` if the
+/// keyword accepts no prefix.
 pub(super) fn read<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<(Modifier, Args<'a>)> {
     let modifier = match args.get(0) {
         "no" => Modifier::No,

@@ -1,4 +1,5 @@
-//! What the sections of the table have in common: names, and keywords that are recorded.
+//! Name checks and keyword dispatch shared by the table-driven sections, such as `cache`, `peers`
+//! and `ring`.
 
 use super::modifier::Modifier;
 use crate::context::{Args, Cx};
@@ -7,15 +8,15 @@ use crate::section::keywords::other::Section;
 use crate::suggest;
 use crate::value;
 
-/// Rings that are there without a section.
+/// Rings that exist without a `ring` section.
 const BUILT_IN_RINGS: [&str; 3] = ["buf0", "stdout", "stderr"];
 
-/// Checks the first line.
+/// Opens a section and validates its header line.
 pub(super) fn open(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>) {
     let name = args.get(1);
     cx.part = name.to_owned();
     let here = cx.here();
-    // What is wrong with the name is no reason to say anything about the lines.
+    // Open the section even if its name is invalid, to avoid spurious errors on its lines.
     (section.open)(cx, name);
     if let (Some(text), "") = (section.unnamed, name) {
         cx.alert_word(args, 0, format!("{here}{text}"));
@@ -55,7 +56,7 @@ pub(super) fn open(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>) {
     cx.named.insert(known);
 }
 
-/// What is said about a character that no name of this kind of section may have.
+/// Returns the error message if `name` contains a character that this kind of section forbids.
 fn forbidden(section: &str, name: &str) -> Option<String> {
     let c = value::not_in_name(name)?;
     match section {
@@ -68,7 +69,7 @@ fn forbidden(section: &str, name: &str) -> Option<String> {
     }
 }
 
-/// A line: its keyword is recorded, and reads the rest.
+/// Records the line's keyword and calls its parser, or reports an unknown keyword.
 pub(super) fn line(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>, modifier: Modifier) {
     let word = args.get(0);
     match section.keywords.iter().find(|row| row.name == word) {
@@ -87,7 +88,7 @@ pub(super) fn line(cx: &mut Cx<'_>, section: &Section, args: &Args<'_>, modifier
     }
 }
 
-/// False, and an error, if the keyword has no argument.
+/// Reports `text` as an error and returns false if the keyword has no argument.
 pub(super) fn expects(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> bool {
     let good = !args.get(1).is_empty();
     if !good {
@@ -96,7 +97,7 @@ pub(super) fn expects(cx: &mut Cx<'_>, args: &Args<'_>, text: &str) -> bool {
     good
 }
 
-/// `unknown keyword 'x' in 'y' section`, with a suggestion.
+/// Reports `unknown keyword 'x' in 'y' section`, with an optional suggestion.
 pub(super) fn unknown(cx: &mut Cx<'_>, args: &Args<'_>, section: &str, best: Option<&str>) {
     let word = args.get(0);
     let hint = best.map(|best| format!("; did you mean '{best}' maybe ?")).unwrap_or_default();

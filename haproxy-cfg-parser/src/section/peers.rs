@@ -26,7 +26,7 @@ pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     });
 }
 
-/// Takes something out of the section that was opened last.
+/// Moves a field out of the current `peers` section, leaving its default value.
 fn take<T: Default>(cx: &mut Cx<'_>, of: fn(&mut Peers) -> &mut T) -> T {
     cx.config.peers.last_mut().map(|peers| std::mem::take(of(peers))).unwrap_or_default()
 }
@@ -37,13 +37,13 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut Peers)) {
     }
 }
 
-/// `disabled`, `enabled`.
+/// Parses `disabled` and `enabled`.
 pub(crate) fn switch(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let disabled = args.get(0) == "disabled";
     change(cx, |peers| peers.disabled = disabled);
 }
 
-/// `shards COUNT`.
+/// Parses `shards COUNT`.
 pub(crate) fn shards(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let text = args.get(1);
     match text.parse::<i32>() {
@@ -54,14 +54,14 @@ pub(crate) fn shards(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `log ADDRESS FACILITY ...`.
+/// Parses `log ADDRESS FACILITY ...`.
 pub(crate) fn log(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
     let mut logs: Vec<LogTarget> = take(cx, |peers| &mut peers.logs);
     log::line(cx, &mut logs, args, *modifier, false);
     change(cx, |peers| peers.logs = logs);
 }
 
-/// `table NAME type ...`.
+/// Parses `table NAME type ...`.
 pub(crate) fn table(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let name = format!("{}/{}", cx.part, args.get(1));
     match table::table(cx, args, 2, &name) {
@@ -84,7 +84,7 @@ pub(crate) fn table(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `bind ADDRESS OPTIONS` and `default-bind OPTIONS`.
+/// Parses `bind ADDRESS OPTIONS` and `default-bind OPTIONS`.
 pub(crate) fn bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let text = args.get(1);
     let mut options = cx.config.peers.last().map(|peers| peers.default_bind.clone()).unwrap_or_default();
@@ -124,7 +124,7 @@ pub(crate) fn bind(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `default-server OPTIONS`.
+/// Parses `default-server OPTIONS`.
 pub(crate) fn default_server(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let mut server = template(cx);
     let label = Label { place: cx.place.clone(), names: None };
@@ -137,7 +137,8 @@ fn template(cx: &Cx<'_>) -> ServerLine {
     kept.unwrap_or_else(|| ServerLine::blank(cx.place.clone()))
 }
 
-/// `peer NAME [ADDRESS:PORT] OPTIONS` and `server`; the local peer may leave its address to `bind`.
+/// Parses `peer` and `server` lines: `NAME [ADDRESS:PORT] OPTIONS`. The local peer omits its
+/// address if the section has a `bind` line.
 pub(crate) fn peer(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (word, name) = (args.get(0), args.get(1));
     if name.is_empty() && word == "server" {
@@ -164,7 +165,7 @@ pub(crate) fn peer(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let mut server = template(cx);
     server.name = name.to_owned();
     server.place = cx.place.clone();
-    // Beside `bind` the local peer's line has options only.
+    // With a `bind` line, the local peer has options but no address.
     let at = if local && bound { 2 } else { 3 };
     let address = if at == 2 { Ok(None) } else { address(cx, args, local) };
     let Ok(address) = address else { return };
@@ -191,14 +192,14 @@ pub(crate) fn peer(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     change(cx, |peers| peers.peers.push(peer));
 }
 
-/// The third word, if there is one. Err: it is wrong, and said to be.
+/// Parses the peer's address, if present. Returns `Err` after reporting an error.
 fn address(cx: &mut Cx<'_>, args: &Args<'_>, local: bool) -> Result<Option<Address>, ()> {
     let (word, name, text) = (args.get(0), args.get(1), args.get(2));
     if text.is_empty() {
         return Ok(None);
     }
     match value::address(text, &cx.env) {
-        // Only the local peer listens.
+        // Only the local peer needs a port, because it listens on this address.
         Ok(Address::Inet { ports: (0, 0), .. }) if local => {
             cx.wrong(args, 2, format!("'{word} {name}' : missing port specification in '{text}'"));
         }
@@ -213,13 +214,13 @@ fn address(cx: &mut Cx<'_>, args: &Args<'_>, local: bool) -> Result<Option<Addre
     Err(())
 }
 
-/// Sections without the process itself are of no use.
+/// Reports sections without a local peer, duplicate peer names, TLS mismatches and ignored shards.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let Some(local) = cx.env.get("HAPROXY_LOCALPEER") else { return Vec::new() };
     let mut findings = Vec::new();
     let sections =
         cx.config.peers.iter().filter(|peers| !peers.disabled && !cx.broken.contains(&peers.place));
-    // HAProxy's list has the last one first.
+    // HAProxy checks the sections in reverse order.
     for peers in sections.rev() {
         let mut names = HashMap::new();
         let complete = peers.peers.iter().any(|peer| peer.name == local);

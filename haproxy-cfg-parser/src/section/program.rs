@@ -7,7 +7,7 @@ use crate::{Diagnostic, Severity};
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
     let allowed = cx.config.uses.first(|word| word.name == "expose-deprecated-directives").is_some();
-    // Once is enough.
+    // Warn only for the first `program` section.
     if !name.is_empty() && !allowed && cx.config.programs.is_empty() {
         let text = format!(
             "{}: The 'program' section is deprecated and will be eventually removed, it can be still allowed by setting \
@@ -27,7 +27,7 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut Program)) {
     }
 }
 
-/// `command PROGRAM ARGUMENTS`.
+/// Parses `command PROGRAM ARGUMENTS`.
 pub(crate) fn command(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if given(cx, args, "a command with optional arguments separated in words") {
         let words = args.owned(1);
@@ -35,7 +35,7 @@ pub(crate) fn command(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `user NAME`, `group NAME`.
+/// Parses `user NAME` and `group NAME`.
 pub(crate) fn identity(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let word = args.get(0);
     if cx.too_many(args, 1) || !given(cx, args, &format!("a {word} name")) {
@@ -48,7 +48,7 @@ pub(crate) fn identity(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     });
 }
 
-/// `option start-on-reload`.
+/// Parses `option start-on-reload`.
 pub(crate) fn option(cx: &mut Cx<'_>, modifier: &mut Modifier, args: &Args<'_>) {
     let kept = *modifier == Modifier::No;
     match args.get(1) {
@@ -71,7 +71,7 @@ fn given(cx: &mut Cx<'_>, args: &Args<'_>, what: &str) -> bool {
     good
 }
 
-/// Sections that start nothing.
+/// Reports `program` sections that have no `command`.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let idle = cx.config.programs.iter();
     let idle = idle.filter(|program| program.command.is_empty() && !cx.broken.contains(&program.place));

@@ -10,14 +10,16 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::Path;
 use std::time::Duration;
 
-/// The section that stands for the system's own resolver, and exists where no file defines it.
+/// Name of the implicit section that uses the system's name servers, unless the configuration
+/// defines it.
 const DEFAULT: &str = "default";
-/// Where the system says which name servers it asks.
+/// File that lists the system's name servers.
 const RESOLV_CONF: &str = "/etc/resolv.conf";
-/// The longest time that fits into HAProxy's timers.
+/// Maximum duration that HAProxy's timers can represent.
 const LONGEST: Duration = Duration::from_millis(i32::MAX as u64);
 
-/// Opens a section; false, and an error, if it has no usable name.
+/// Opens a `resolvers` section. Reports an error and returns false if its name is missing, invalid
+/// or a duplicate.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
@@ -42,7 +44,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     true
 }
 
-/// A line of the section that was opened last.
+/// Parses a line of the current `resolvers` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
     match table::ROWS.iter().find(|row| row.name == word) {
@@ -57,9 +59,9 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     }
 }
 
-/// Sections without name servers.
+/// Warns about `resolvers` sections that have no name servers.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
-    // Where a line was wrong, that it is missing says nothing new.
+    // After any error, skip the warning: the invalid line may have been a `nameserver`.
     let sound = cx.errors() == 0;
     let idle = cx.config.resolvers.iter().filter(|section| sound && section.nameservers.is_empty());
     let finding = |section: &Resolvers| {
@@ -71,11 +73,11 @@ pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     idle.map(finding).collect()
 }
 
-/// After the last file: the built-in section.
+/// Adds the implicit `default` section after the last file, unless the configuration defines one.
 pub(super) fn finish(cx: &mut Cx<'_>) {
     if cx.config.resolvers.iter().all(|section| section.name != DEFAULT) {
         let mut section = Resolvers::new(DEFAULT, cx.place.clone());
-        // Nobody asked for it, so it is no error when the system has none.
+        // The section is implicit, so a system without name servers is not an error.
         add_system_nameservers(cx, &mut section);
         if !section.nameservers.is_empty() {
             cx.config.resolvers.push(section);
@@ -83,7 +85,7 @@ pub(super) fn finish(cx: &mut Cx<'_>) {
     }
 }
 
-/// `nameserver NAME ADDRESS:PORT`.
+/// Parses `nameserver NAME ADDRESS:PORT`.
 pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if text.is_empty() {
@@ -116,7 +118,8 @@ pub(crate) fn nameserver(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
 }
 
 fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
-    // lb asks over UDP only; an answer that does not fit is asked for again with another name server.
+    // lb only sends DNS queries over UDP; after a truncated response it retries with another name
+    // server.
     if text.starts_with("tcp") {
         return Err(format!("lb asks name servers over UDP only so far; write the UDP address of '{text}'."));
     }
@@ -138,7 +141,7 @@ fn address(text: &str, cx: &Cx<'_>) -> Result<SocketAddr, String> {
     }
 }
 
-/// `parse-resolv-conf`.
+/// Parses `parse-resolv-conf`, which adds the system's name servers to the section.
 pub(crate) fn resolv_conf(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let Some(mut section) = cx.config.resolvers.pop() else { return };
     match add_system_nameservers(cx, &mut section) {
@@ -157,7 +160,8 @@ pub(crate) fn resolv_conf(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     cx.config.resolvers.push(section);
 }
 
-/// Adds the system's name servers under their addresses as names; how many, or none when the file can't be read.
+/// Adds the name servers from `/etc/resolv.conf`, named after their addresses. Returns the number
+/// added, or `None` if the file cannot be read.
 fn add_system_nameservers(cx: &Cx<'_>, section: &mut Resolvers) -> Option<usize> {
     let content = cx.world.read(Path::new(RESOLV_CONF)).ok()?;
     let before = section.nameservers.len();
@@ -181,7 +185,7 @@ fn add_system_nameservers(cx: &Cx<'_>, section: &mut Resolvers) -> Option<usize>
     Some(section.nameservers.len() - before)
 }
 
-/// `resolve_retries N`.
+/// Parses `resolve_retries N`.
 pub(crate) fn retries(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
         cx.wrong(args, 0, "'resolve_retries' expects <nb> as argument.");
@@ -193,7 +197,7 @@ pub(crate) fn retries(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `accepted_payload_size N`.
+/// Parses `accepted_payload_size N`.
 pub(crate) fn payload(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
         cx.wrong(args, 0, "'accepted_payload_size' expects <nb> as argument.");
@@ -214,7 +218,7 @@ pub(crate) fn payload(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `hold KIND TIME`.
+/// Parses `hold STATUS TIME`.
 pub(crate) fn hold(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(2) {
         cx.wrong(args, 0, "'hold' expects an <event> and a <time> as arguments.");
@@ -245,7 +249,7 @@ pub(crate) fn hold(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `timeout resolve|retry TIME`.
+/// Parses `timeout resolve|retry TIME`.
 pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let kind = args.get(1);
     match kind {
@@ -266,7 +270,8 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// A time in milliseconds, with HAProxy's errors.
+/// Parses word `index` as a time (default unit: milliseconds), reporting errors in HAProxy's
+/// wording.
 fn delay(cx: &mut Cx<'_>, args: &Args<'_>, index: usize, kind: &str, what: &str) -> Option<Duration> {
     let here = cx.here();
     match value::time(args.get(index), "ms") {

@@ -9,7 +9,7 @@ use crate::value::{self, TimeError};
 use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
-/// Size of a ring that says nothing: that of a buffer.
+/// Default size of a ring in bytes, equal to the default buffer size.
 const SIZE: u64 = 16_384;
 
 pub(crate) fn open(cx: &mut Cx<'_>, name: &str) {
@@ -23,14 +23,14 @@ fn change(cx: &mut Cx<'_>, with: impl FnOnce(&mut Ring)) {
     }
 }
 
-/// `size BYTES`.
+/// Parses `size BYTES`.
 pub(crate) fn size(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if let Some(size) = bytes(cx, args) {
         change(cx, |ring| ring.size = Some(size));
     }
 }
 
-/// `maxlen BYTES`.
+/// Parses `maxlen BYTES`.
 pub(crate) fn maxlen(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if let Some(length) = bytes(cx, args) {
         change(cx, |ring| ring.maxlen = Some(length));
@@ -45,7 +45,7 @@ fn bytes(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<u64> {
     size
 }
 
-/// `format NAME`.
+/// Parses `format NAME`.
 pub(crate) fn format(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     match log::framing(args.get(1)) {
         Some(format) => change(cx, |ring| ring.format = Some(format)),
@@ -53,7 +53,7 @@ pub(crate) fn format(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `description TEXT`.
+/// Parses `description TEXT`.
 pub(crate) fn description(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if expects(cx, args, "missing ring description text.") {
         let text = args.rest(1).join(" ");
@@ -61,7 +61,7 @@ pub(crate) fn description(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `backing-file FILE`.
+/// Parses `backing-file FILE`.
 pub(crate) fn backing_file(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if expects(cx, args, "'backing-file' expects a file name as argument.") {
         let file = args.get(1).to_owned();
@@ -69,10 +69,10 @@ pub(crate) fn backing_file(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `timeout connect|server TIME`.
+/// Parses `timeout connect|server TIME`.
 pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
-    // HAProxy passes over others.
+    // HAProxy silently ignores other timeouts.
     if !matches!(name, "connect" | "server") {
         return;
     }
@@ -100,7 +100,7 @@ pub(crate) fn timeout(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// `server NAME ADDRESS OPTIONS`.
+/// Parses `server NAME ADDRESS OPTIONS`.
 pub(crate) fn server(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     let name = args.get(1);
     if args.get(2).is_empty() {
@@ -125,8 +125,8 @@ pub(crate) fn server(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     }
 }
 
-/// The longest line that HAProxy keeps in a ring of so many bytes: it needs some for itself, and one to three for the length.
-/// None: the ring is too small for that, and nothing is said.
+/// Returns the maximum message length in a HAProxy ring of `size` bytes, after a fixed overhead and
+/// a length prefix of one to three bytes. Returns `None` if the ring is smaller than that overhead.
 fn longest(size: u64) -> Option<u64> {
     let room = size.checked_sub(194)?;
     let length = match room {
@@ -146,7 +146,7 @@ fn warning(ring: &Ring, message: String, help: &str) -> Diagnostic {
     Diagnostic { severity: Severity::Warning, place, span: None, message, help }
 }
 
-/// Servers without timeouts.
+/// Warns about rings that have servers but lack `timeout connect` or `timeout server`.
 pub(crate) fn timeouts(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let endless =
         |ring: &&Ring| !ring.servers.is_empty() && (ring.connect.is_none() || ring.server.is_none());
@@ -157,7 +157,7 @@ pub(crate) fn timeouts(cx: &Cx<'_>) -> Vec<Diagnostic> {
     whole(cx).filter(endless).map(finding).collect()
 }
 
-/// Lines that do not fit.
+/// Warns about rings whose `maxlen` exceeds the available payload size.
 pub(crate) fn check(cx: &Cx<'_>) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     for ring in whole(cx) {

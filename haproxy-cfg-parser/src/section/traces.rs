@@ -5,10 +5,10 @@ use super::other::expects;
 use crate::context::{Args, Cx};
 use crate::model::Trace;
 
-/// Sections have nothing in common but their lines.
+/// Does nothing: `traces` sections have no state apart from their lines.
 pub(crate) fn open(_: &mut Cx<'_>, _: &str) {}
 
-/// `trace SOURCE WORDS`: what the command of that name would be given.
+/// Parses `trace SOURCE ARGS`, which takes the same arguments as the runtime API's `trace` command.
 pub(crate) fn trace(cx: &mut Cx<'_>, _: &mut Modifier, args: &Args<'_>) {
     if expects(cx, args, "'trace' expects a source, or 'all', as argument.") {
         let (source, words, place) = (args.get(1).to_owned(), args.owned(2), cx.place.clone());

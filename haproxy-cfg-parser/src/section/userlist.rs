@@ -6,7 +6,8 @@ use crate::section::keywords::userlist as table;
 use crate::suggest;
 use crate::value;
 
-/// Opens a list; false, and an error, if it has no usable name.
+/// Opens a `userlist` section. Reports an error and returns false if its name is missing or
+/// invalid.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let name = args.get(1);
     if name.is_empty() {
@@ -30,7 +31,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     true
 }
 
-/// A line of the list that was opened last.
+/// Parses a line of the current `userlist` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     let word = args.get(0);
     match table::ROWS.iter().find(|row| row.name == word) {
@@ -48,7 +49,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>) {
     }
 }
 
-/// `group NAME [users A,B,...]`.
+/// Parses `group NAME [users A,B,...]`.
 pub(crate) fn group(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let name = args.get(1);
     let here = cx.here();
@@ -84,7 +85,7 @@ pub(crate) fn group(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     last.groups.push((name.into(), users));
 }
 
-/// `user NAME [password|insecure-password TEXT] [groups A,B,...]`.
+/// Parses `user NAME [password|insecure-password TEXT] [groups A,B,...]`.
 pub(crate) fn user(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let name = args.get(1);
     let here = cx.here();

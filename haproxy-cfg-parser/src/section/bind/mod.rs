@@ -12,7 +12,7 @@ use crate::value;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// `bind ADDRESS[,ADDRESS...] OPTIONS`.
+/// Parses `bind ADDRESS[,ADDRESS...] OPTIONS`.
 pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(1);
     if text.is_empty() {
@@ -43,7 +43,8 @@ pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.binds.push(Bind { addresses, options, place: cx.place.clone() });
 }
 
-/// False: the line asks for connections that lb makes itself (`rhttp@`), and may not, or not so.
+/// Validates the reverse HTTP (`rhttp@`) settings of a `bind` line, if any. Returns false after
+/// reporting an error.
 fn is_reversed(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
@@ -75,7 +76,8 @@ fn is_reversed(
     refused.is_none()
 }
 
-/// Reads comma-separated addresses; each must have a port or be a path or a descriptor.
+/// Parses a comma-separated list of listen addresses. Each must have a port, or be a socket path or
+/// file descriptor.
 pub(crate) fn addresses(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
@@ -84,7 +86,7 @@ pub(crate) fn addresses(
 ) -> Option<Vec<(Address, String)>> {
     let index = (0..args.len()).find(|index| args.get(*index) == text).unwrap_or(1);
     let mut list = Vec::new();
-    // HAProxy passes over nothing behind the last comma.
+    // HAProxy ignores a trailing comma.
     let parts = text.strip_suffix(',').filter(|parts| !parts.is_empty()).unwrap_or(text);
     for part in parts.split(',') {
         if value::is_datagram(part) {
@@ -118,11 +120,11 @@ pub(crate) fn addresses(
     Some(list)
 }
 
-/// Reads options from word `at` on.
+/// Parses `bind` options from word `at` to the end of the line.
 pub(crate) fn options(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, label: &str, options: &mut BindOptions) {
     static INDEX: LazyLock<HashMap<&str, &table::BindOption>> =
         LazyLock::new(|| table::ROWS.iter().map(|row| (row.name, row)).collect());
-    // Else it is an address that comes after other words.
+    // HAProxy words the errors of `stats socket` differently from those of `bind`.
     let bind = !label.starts_with("'stats");
     let mut index = at;
     while args.has(index) {

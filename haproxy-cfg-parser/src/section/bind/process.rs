@@ -1,12 +1,14 @@
-//! `process SET[/THREADS]` on a `bind` line: which processes accepted, before HAProxy 2.5 had but one.
+//! The obsolete `process SET[/THREADS]` option of `bind` lines, from before HAProxy 2.5 dropped
+//! multi-process mode.
 
 use crate::context::{Args, Cx, Edit};
 use crate::model::BindOptions;
 
-/// Most threads of a process.
+/// Maximum number of threads per process.
 const MAX_THREADS: u32 = 64;
 
-/// Reads the value after word `at`. Threads stand for the processes of `nbproc`; where there is one, the set says nothing.
+/// Parses the `process` option at word `at` and translates it to `thread`. Each `nbproc` process
+/// maps to a thread; with a single process, the process set is ignored.
 pub(crate) fn process(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
@@ -38,7 +40,8 @@ pub(crate) fn process(
     Ok(())
 }
 
-/// `all`, `odd`, `even`, `N`, `N-M` or `N-`, numbers from 1 to `max`.
+/// Validates a process or thread set: `all`, `odd`, `even`, `N`, `N-M` or `N-`, with numbers from 1
+/// to `max`.
 fn check(set: &str, max: u32) -> Result<(), String> {
     if matches!(set, "all" | "odd" | "even") {
         return Ok(());
@@ -55,11 +58,12 @@ fn check(set: &str, max: u32) -> Result<(), String> {
     Err(format!("{text} It supports numbers from 1 to {max}."))
 }
 
-/// The line without the two words, or with `thread THREADS` for them.
+/// Records an edit that replaces the `process` option with `thread THREADS`, or removes it if
+/// `threads` is `None`.
 fn edit(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, threads: Option<&str>) {
     let before = at.checked_sub(1).and_then(|before| args.span(before));
     let Some(((_, start), (_, end))) = before.zip(args.span(at + 1)) else { return };
-    // Words that stand in no line are of one that is written anew whole.
+    // Synthesised words have empty spans; their line is rewritten as a whole.
     if start < end {
         let new = threads.map_or_else(String::new, |threads| format!(" thread {threads}"));
         cx.edits.push((cx.place.clone(), Edit::Replace((start, end), new)));

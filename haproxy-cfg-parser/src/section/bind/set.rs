@@ -1,11 +1,11 @@
-//! A function per typed option of a `bind` line.
+//! Parsers for the `bind` options that have a field in `BindOptions`.
 
 use crate::context::Cx;
 use crate::model::{BindOptions, Level};
 use crate::section::server::protocol::known;
 use crate::value;
 
-/// Takes an option's name and the word after it.
+/// Parser of a `bind` option; receives the option's name and the word that follows it.
 pub(crate) type Parse = fn(&mut Cx<'_>, &mut BindOptions, &'static str, &str) -> Result<(), String>;
 
 type Done = Result<(), String>;
@@ -64,7 +64,7 @@ pub(crate) fn accept_netscaler(
     value: &str,
 ) -> Done {
     let number = value::lenient_integer(&text(value, name, "value")?);
-    // The lower bits count.
+    // The magic number is truncated to its low 32 bits.
     bind.accept_netscaler = match number as u32 {
         _ if number < 0 => return Err(format!("'{name}' : invalid value {number}, must be >= 0")),
         0 => return Err(format!("'{name}' : invalid value 0, must be >= 0")),

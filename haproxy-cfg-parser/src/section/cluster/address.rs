@@ -5,7 +5,8 @@ use crate::context::{Args, Cx};
 use crate::model::{Holding, VirtualAddress};
 use std::net::IpAddr;
 
-/// `virtual-ip IP[/BITS] interface NAME` or `virtual-ip IP bind-only`, each maybe with `with IP` or `prefer NODE...`.
+/// Parses `virtual-ip IP[/BITS] interface NAME` or `virtual-ip IP bind-only`, optionally followed
+/// by `with IP` or `prefer NODE...`.
 pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(1);
     let (ip, bits) = text.split_once('/').map_or((text, None), |(ip, bits)| (ip, Some(bits)));
@@ -30,7 +31,7 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
     let (holding, last) = match (args.get(2), args.get(3)) {
         ("bind-only", _) => (Holding::BindOnly, 2),
-        // The kernel's limit is 15 bytes.
+        // The kernel limits interface names to 15 bytes.
         ("interface", name) if name.is_empty() || name.len() > 15 || name.contains(['/', ' ']) => {
             cx.wrong(args, 3, format!("'virtual-ip {text}' : '{name}' is no name of an interface."));
             return;
@@ -55,7 +56,8 @@ pub(crate) fn virtual_ip(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.addresses.push(VirtualAddress { ip, prefix, holding, with, preferred, place });
 }
 
-/// The address that a line's address goes with, or the nodes that should rather hold it. None: neither is there, and something else is.
+/// Parses the optional `with IP` or `prefer NODE...` clause at word `at`. Returns `None` after
+/// reporting an error.
 fn company(cx: &mut Cx<'_>, args: &Args<'_>, at: usize) -> Option<(Option<IpAddr>, Vec<String>)> {
     let text = args.get(1);
     match args.get(at) {

@@ -1,19 +1,21 @@
-//! What only the whole of a `cluster` section shows.
+//! Checks that need the whole `cluster` section.
 
 use crate::model::{Cluster, Holding, Place, VirtualAddress};
 use crate::{Diagnostic, Severity};
 use std::time::Duration;
 
-/// The longest wait must not be under this: a lease of 0.8 of it, less the guard's lateness, has to outlive lost heartbeats.
+/// Lower bound on the maximum election timeout. The VIP lease lasts 0.8 of that timeout, minus the
+/// guard's latency, and must survive lost heartbeats.
 const SHORTEST_LEASE: Duration = Duration::from_millis(300);
-/// Above this a cluster without leader looks like one that hangs.
+/// Upper bound on the maximum election timeout. With a longer one, a leaderless cluster would
+/// appear to hang.
 const LONGEST: Duration = Duration::from_secs(60);
-/// Groups of addresses with holders of their own, for each of which the nodes elect one all the time.
+/// Maximum number of independently held VIP groups, each of which runs its own continuous election.
 const MOST_GROUPS: usize = 16;
-/// Voters that survive the loss of one.
+/// Minimum number of voters needed to keep a quorum after losing one node.
 const VOTERS: usize = 3;
 
-/// The section's findings.
+/// Validates a complete `cluster` section and returns the diagnostics.
 pub(super) fn check(cluster: &Cluster) -> Vec<Diagnostic> {
     let mut findings = Findings { cluster, list: Vec::new() };
     findings.members();
@@ -42,7 +44,8 @@ impl Findings<'_> {
         self.say(Severity::Alert, &place, text, help);
     }
 
-    /// Interfaces are watched by what puts addresses on them.
+    /// Rejects `track-interface` unless a VIP is placed on an interface, because the component that
+    /// configures those VIPs also monitors the interfaces.
     fn tracked(&mut self) {
         let is_placed = |address: &VirtualAddress| address.holding != Holding::BindOnly;
         if !self.cluster.interfaces.is_empty() && !self.cluster.addresses.iter().any(is_placed) {
@@ -116,7 +119,8 @@ impl Findings<'_> {
             );
             self.wrong(text, Some("the second time must be longer than the first"));
         }
-        // A lease is to outlive some that get lost; and nobody may wait in vain for one that is not yet due.
+        // A lease must survive a few lost heartbeats, and a follower must not time out before the
+        // next heartbeat is due.
         if heartbeat < Duration::from_millis(1) || heartbeat * 3 > longest || heartbeat * 3 > shortest * 2 {
             let text = format!(
                 "has a 'heartbeat' of {} ms; it must be from 1 ms to a third of the longest wait of 'election-timeout', {} ms, and two thirds of the shortest, {} ms.",
@@ -128,7 +132,7 @@ impl Findings<'_> {
         }
     }
 
-    /// Addresses that have one holder, and others that have another.
+    /// Checks the `with` and `prefer` clauses of `virtual-ip` lines, and the number of VIP groups.
     fn groups(&mut self) {
         let addresses = &self.cluster.addresses;
         for address in addresses {

@@ -1,4 +1,4 @@
-//! The `cluster` section, which only lb has: nodes, the addresses that the leader holds, and when a leader is replaced.
+//! Parses the `cluster` section, an lb extension that configures nodes, VIPs and leader election.
 
 mod address;
 mod check;
@@ -12,24 +12,26 @@ use std::time::Duration;
 
 pub(crate) use address::virtual_ip;
 
-/// `election-timeout` where the file has none: measured to replace a dead leader within about half a second.
+/// Default `election-timeout`. In measurements, these values replace a failed leader in about half
+/// a second.
 const ELECTION: (Duration, Duration) = (Duration::from_millis(75), Duration::from_millis(300));
-/// How long a `notify` command may take where the line has no time.
+/// Default timeout of the `notify` command.
 const NOTIFY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often a tracked script is run where the line does not say.
+/// Default interval between runs of a `track-script`.
 const SCRIPT_INTERVAL: Duration = Duration::from_secs(1);
-/// Tracked scripts, each of which has a thread.
+/// Maximum number of `track-script` lines; each script needs its own thread.
 const MOST_SCRIPTS: usize = 16;
 
-/// The section while it is read.
+/// A `cluster` section that is still being parsed.
 pub(crate) struct Draft {
     cluster: Cluster,
-    /// `heartbeat`, where it is said.
+    /// Explicit `heartbeat` interval, if any.
     heartbeat: Option<Duration>,
 }
 
-/// Opens the section; none, and an error, if it has no usable name or is the second one.
+/// Opens a `cluster` section. Reports an error and returns `None` if its name is missing or
+/// invalid, or if a cluster is already defined.
 pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
     let name = args.get(1);
     if name.is_empty() {
@@ -68,7 +70,7 @@ pub(super) fn open(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<Draft> {
     Some(Draft { cluster, heartbeat: None })
 }
 
-/// A line of the section.
+/// Parses a line of the `cluster` section.
 pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
     match table::ROWS.iter().find(|row| row.name == word) {
@@ -83,7 +85,7 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Ends the section: what only the whole of it shows, and the values that follow from others.
+/// Finishes the section: derives the default `heartbeat` and runs the whole-section checks.
 pub(super) fn close(cx: &mut Cx<'_>, mut draft: Draft) {
     let (shortest, longest) = draft.cluster.election;
     draft.cluster.heartbeat = draft.heartbeat.unwrap_or((longest / 6).min(shortest * 2 / 3));
@@ -97,7 +99,8 @@ fn forbidden(name: &str) -> Option<char> {
     name.chars().find(|c| !c.is_ascii_alphanumeric() && !"._-".contains(*c))
 }
 
-/// `IP:PORT`, of a node: known before any name can be resolved, since only members may open a connection.
+/// Parses a node's `IP:PORT`. Host names are not allowed: only members may connect, so their
+/// addresses must be known before DNS is available.
 fn node_address(text: &str) -> Result<SocketAddr, String> {
     let address: SocketAddr = text.parse().map_err(|_| {
         format!("'{text}' is no IP address with a port; write it as 192.0.2.1:7000 or [2001:db8::1]:7000.")
@@ -112,7 +115,7 @@ fn node_address(text: &str) -> Result<SocketAddr, String> {
     }
 }
 
-/// `node NAME IP:PORT [witness]`.
+/// Parses `node NAME IP:PORT [witness]`.
 pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (name, text) = (args.get(1), args.get(2));
     if text.is_empty() {
@@ -155,7 +158,7 @@ pub(crate) fn node(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.nodes.push(Node { name: name.to_owned(), address, witness, place: cx.place.clone() });
 }
 
-/// The one argument of a keyword; none, and an error, if it is not there or not alone.
+/// Returns the keyword's single argument, or reports an error if there is not exactly one.
 fn only<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<&'a str> {
     let text = args.get(1);
     if text.is_empty() {
@@ -165,14 +168,14 @@ fn only<'a>(cx: &mut Cx<'_>, args: &Args<'a>, what: &str) -> Option<&'a str> {
     (!cx.too_many(args, 1)).then_some(text)
 }
 
-/// `data-dir FOLDER`.
+/// Parses `data-dir DIR`.
 pub(crate) fn data_dir(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(folder) = only(cx, args, "a folder") {
         draft.cluster.data_dir = folder.to_owned();
     }
 }
 
-/// `bind IP:PORT`.
+/// Parses `bind IP:PORT`.
 pub(crate) fn bind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(text) = only(cx, args, "<ip>:<port>") else { return };
     match text.parse::<SocketAddr>().ok().filter(|address| address.port() != 0) {
@@ -181,7 +184,7 @@ pub(crate) fn bind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// `crt FILE ca-file FILE`, in either order.
+/// Parses `crt FILE ca-file FILE`, in either order.
 pub(crate) fn certificate(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (one, other) = if args.get(0) == "crt" { ("crt", "ca-file") } else { ("ca-file", "crt") };
     let (first, second) = (args.get(1), args.get(3));
@@ -196,7 +199,7 @@ pub(crate) fn certificate(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     trust(cx, draft, args, Trust::Certificate { crt: crt.to_owned(), ca_file: ca_file.to_owned() });
 }
 
-/// `secret-file FILE`.
+/// Parses `secret-file FILE`.
 pub(crate) fn secret(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(file) = only(cx, args, "a file") {
         trust(cx, draft, args, Trust::Secret(file.to_owned()));
@@ -215,7 +218,7 @@ fn trust(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, trust: Trust) {
     draft.cluster.trust = Some(trust);
 }
 
-/// `election-timeout SHORTEST LONGEST`.
+/// Parses `election-timeout MIN MAX`.
 pub(crate) fn election(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
         cx.wrong(
@@ -234,14 +237,14 @@ pub(crate) fn election(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// `heartbeat TIME`.
+/// Parses `heartbeat TIME`.
 pub(crate) fn heartbeat(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if only(cx, args, "a time").is_some() {
         draft.heartbeat = cx.time(args, 1, "ms", "'heartbeat'").or(draft.heartbeat);
     }
 }
 
-/// `guard kernel|weak`.
+/// Parses `guard kernel|weak`.
 pub(crate) fn guard(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match only(cx, args, "'kernel' or 'weak'") {
         Some("kernel") => draft.cluster.guard = Guard::Kernel,
@@ -251,22 +254,22 @@ pub(crate) fn guard(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// `shared-health on|off`.
+/// Parses `shared-health on|off`.
 pub(crate) fn shared_health(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.shared_health = switch(cx, args).unwrap_or(draft.cluster.shared_health);
 }
 
-/// `shared-config on|off`.
+/// Parses `shared-config on|off`.
 pub(crate) fn shared_config(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.shared_config = switch(cx, args).unwrap_or(draft.cluster.shared_config);
 }
 
-/// `spread on|off`.
+/// Parses `spread on|off`.
 pub(crate) fn spread(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.spread = switch(cx, args).unwrap_or(draft.cluster.spread);
 }
 
-/// The one argument, `on` or `off`; none: it is neither, which is told.
+/// Parses a single `on` or `off` argument. Returns `None` after reporting an error.
 fn switch(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<bool> {
     match only(cx, args, "'on' or 'off'")? {
         "on" => Some(true),
@@ -279,7 +282,7 @@ fn switch(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<bool> {
     }
 }
 
-/// `prefer NODE...`.
+/// Parses `prefer NODE...`.
 pub(crate) fn prefer(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, "'prefer' expects the names of nodes, the best one first.");
@@ -288,7 +291,7 @@ pub(crate) fn prefer(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.cluster.preferred = args.owned(1);
 }
 
-/// `notify COMMAND [timeout TIME]`.
+/// Parses `notify COMMAND [timeout TIME]`.
 pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let command = args.get(1).to_owned();
     if command.is_empty() || (args.has(2) && (args.get(2) != "timeout" || args.get(3).is_empty())) {
@@ -309,7 +312,7 @@ pub(crate) fn notify(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// `track-interface NAME...`.
+/// Parses `track-interface NAME...`.
 pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, "'track-interface' expects names of interfaces.");
@@ -318,7 +321,7 @@ pub(crate) fn track_interface(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_
     draft.cluster.interfaces.extend(args.owned(1));
 }
 
-/// `track-script COMMAND [interval TIME] [timeout TIME] [rise NUMBER] [fall NUMBER]`.
+/// Parses `track-script COMMAND [interval TIME] [timeout TIME] [rise NUMBER] [fall NUMBER]`.
 pub(crate) fn track_script(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let words: Vec<_> = args.get(1).split_whitespace().map(str::to_owned).collect();
     if words.is_empty() {

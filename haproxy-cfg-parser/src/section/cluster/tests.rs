@@ -18,7 +18,7 @@ fn read(text: &str) -> (Option<Cluster>, Vec<String>) {
     (config.cluster, said.map(|finding| finding.message).collect())
 }
 
-/// What is said about [`NODES`] with one more line.
+/// Returns the warnings and errors for [`NODES`] with `line` appended.
 fn said(line: &str) -> String {
     let (_, said) = read(&format!("{NODES}    {line}\n"));
     said.join("\n")

@@ -1,17 +1,17 @@
-//! Keywords with a fixed set of words.
+//! Parsers for global keywords that take one of a fixed set of values.
 
 use super::plain::keep;
 use crate::context::{Args, Cx};
 use crate::value;
 
-/// `none` or `required`.
+/// Validates an argument that must be `none` or `required`.
 pub(crate) fn verify(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !matches!(args.get(1), "none" | "required") {
         cx.wrong(args, 1, format!("'{}' expects 'none' or 'required' as argument.", args.get(0)));
     }
 }
 
-/// `ssl-server-verify none|required`.
+/// Parses `ssl-server-verify none|required`.
 pub(crate) fn server_verify(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     if cx.too_many(args, 1) {
         return;
@@ -21,7 +21,7 @@ pub(crate) fn server_verify(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     keep(cx, args);
 }
 
-/// `on`, `off` or `auto`.
+/// Validates the argument of `profiling.tasks`, such as `on`, `off` or `auto`.
 pub(crate) fn profiling(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, value) = (args.get(0), args.get(1));
     if !matches!(value, "on" | "off" | "auto" | "lock" | "no-lock" | "memory" | "no-memory") {
@@ -29,7 +29,7 @@ pub(crate) fn profiling(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// Header name pairs that differ in case only.
+/// Parses `h1-case-adjust FROM TO`, whose header names may differ only in case.
 pub(crate) fn case_adjust(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(2).is_empty() {
         cx.wrong(args, 0, format!("'{}' expects <from> and <to> as argument.", args.get(0)));
@@ -40,7 +40,7 @@ pub(crate) fn case_adjust(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// A file of such pairs.
+/// Parses `h1-case-adjust-file FILE`.
 pub(crate) fn case_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, file) = (args.get(0), args.get(1));
     if file.is_empty() {
@@ -50,14 +50,14 @@ pub(crate) fn case_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `ssl-default-bind-options WORDS`.
+/// Parses `ssl-default-bind-options OPTION...`.
 pub(crate) fn bind_options(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let known = ["prefer-client-ciphers", "strict-sni", "no-strict-sni"];
     options(cx, args, &known);
     keep(cx, args);
 }
 
-/// `ssl-default-server-options WORDS`.
+/// Parses `ssl-default-server-options OPTION...`.
 pub(crate) fn server_options(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     options(cx, args, &["renegotiate", "no-renegotiate", "sni-auto", "no-sni-auto"]);
     keep(cx, args);

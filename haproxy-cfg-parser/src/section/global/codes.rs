@@ -15,7 +15,8 @@ pub(crate) fn failures(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     cx.config.global.status_codes.failures = set;
 }
 
-/// Changes a set as the words say: `LOW[-HIGH],...` replaces it, with `+` before it adds, with `-` takes out.
+/// Applies the line's status ranges to `set`: `LOW[-HIGH],...` replaces the set, a `+` prefix adds
+/// to it and a `-` prefix removes from it.
 fn change(cx: &mut Cx<'_>, args: &Args<'_>, set: &mut StatusSet) {
     let keyword = args.get(0);
     if !args.has(1) {
@@ -55,7 +56,7 @@ fn change(cx: &mut Cx<'_>, args: &Args<'_>, set: &mut StatusSet) {
     }
 }
 
-/// Reads `LOW[-HIGH]`. Err: where it goes wrong.
+/// Parses `LOW[-HIGH]`. On error, returns the offset of the invalid character.
 fn read(range: &str) -> Result<(u16, u16), usize> {
     let number = |text: &str, at: usize| {
         let digits = text.bytes().take_while(u8::is_ascii_digit).count();

@@ -1,4 +1,4 @@
-//! The environment and process variables.
+//! Parsers for the global keywords that set environment variables and process-wide variables.
 
 use crate::context::{Args, Cx};
 use crate::expr::{self, Site};
@@ -18,7 +18,7 @@ fn pair<'a>(cx: &mut Cx<'_>, args: &Args<'a>) -> Option<(&'a str, &'a str)> {
     if cx.too_many(args, 2) {
         return None;
     }
-    // The kernel's limit for one variable of a new process (MAX_ARG_STRLEN).
+    // The kernel limits each environment variable of a new process to 128 KiB (`MAX_ARG_STRLEN`).
     if name.len() + args.get(2).len() + 2 > 128 << 10 {
         cx.wrong(args, 2, format!("'{word}' : variable '{name}' is longer than 128 KiB."));
         return None;

@@ -1,4 +1,4 @@
-//! `httpclient.*` and `dns-accept-family`.
+//! Parsers for `httpclient.*` and `dns-accept-family`.
 
 use super::{choice, plain};
 use crate::context::{Args, Cx};

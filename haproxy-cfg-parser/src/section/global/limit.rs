@@ -4,7 +4,7 @@ use crate::context::{Args, Cx};
 use crate::model::Global;
 use crate::value;
 
-/// `maxconn COUNT`: HAProxy is strict with this one alone.
+/// Parses `maxconn COUNT`, the only global limit for which HAProxy rejects a non-numeric value.
 pub(crate) fn maxconn(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let text = args.get(1);
     if !text.is_empty() && !args.has(2) && text.parse::<i64>().is_err() {

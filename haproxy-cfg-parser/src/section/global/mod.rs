@@ -1,4 +1,4 @@
-//! Lines of the `global` section (manual 3).
+//! Parses the `global` section (manual 3).
 
 pub(crate) mod choice;
 pub(crate) mod codes;
@@ -19,7 +19,7 @@ use crate::suggest::Words;
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-/// A line of the section.
+/// Parses a line of the `global` section.
 pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
     static INDEX: LazyLock<HashMap<&str, &Keyword<()>>> =
         LazyLock::new(|| global::ROWS.iter().chain(tuning::ROWS).map(|row| (row.name, row)).collect());
@@ -63,7 +63,7 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
         return;
     };
     if modifier == Modifier::No {
-        // Of the others, off is what lb does anyway.
+        // The other negatable keywords are already off in lb, so `no` has no effect on them.
         if row.name == "strict-limits" {
             cx.config.global.strict_limits = Some(false);
         }
@@ -76,14 +76,14 @@ pub(super) fn line(cx: &mut Cx<'_>, args: &Args<'_>, modifier: Modifier) {
     (row.parse)(cx, &mut (), args);
 }
 
-/// Keywords that may be said once, and what a second line is.
+/// Keywords that may appear only once, with the severity of a repetition.
 const ONCE: [(&str, Severity); 19] = [
     ("ca-base", Severity::Alert),
     ("crt-base", Severity::Alert),
     ("key-base", Severity::Alert),
     ("chroot", Severity::Warning),
     ("pidfile", Severity::Warning),
-    // HAProxy labels these alerts, and starts all the same.
+    // HAProxy labels these as alerts but still starts.
     ("cluster-secret", Severity::Notice),
     ("fd-hard-limit", Severity::Notice),
     ("log-send-hostname", Severity::Notice),
@@ -100,7 +100,7 @@ const ONCE: [(&str, Severity); 19] = [
     ("ulimit-n", Severity::Notice),
 ];
 
-/// True, and told, if the line does not count since there was one of its keyword.
+/// Reports a repeated single-use keyword and returns true if the line must be ignored.
 fn again(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     let word = args.get(0);
     let Some((name, severity)) = ONCE.iter().find(|(name, _)| *name == word) else { return false };

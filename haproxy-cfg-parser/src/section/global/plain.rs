@@ -1,14 +1,14 @@
-//! Keywords that are checked for their shape and recorded as uses.
+//! Generic parsers for global keywords, most of which only validate the syntax of the arguments.
 
 use crate::Severity;
 use crate::context::{Args, Cx};
 
-/// No arguments.
+/// Validates a keyword that takes no arguments.
 pub(crate) fn flag(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     cx.too_many(args, 0);
 }
 
-/// Reads a keyword with one argument.
+/// Validates a keyword that takes exactly one argument.
 pub(crate) fn word(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, format!("'{}' expects an argument.", args.get(0)));
@@ -17,7 +17,7 @@ pub(crate) fn word(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     cx.too_many(args, 1);
 }
 
-/// A key; 0 for none.
+/// Validates `anonkey KEY`, where 0 means no key.
 pub(crate) fn anonkey(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !args.has(1) {
         let text = format!("{}: a key is expected after 'anonkey'.", cx.here());
@@ -25,25 +25,25 @@ pub(crate) fn anonkey(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// A word about TLS, which is kept.
+/// Validates and stores a TLS keyword with one argument.
 pub(crate) fn tls_word(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     word(cx, unit, args);
     keep(cx, args);
 }
 
-/// Reads a keyword of TLS without an argument.
+/// Validates and stores a TLS keyword without arguments.
 pub(crate) fn tls_flag(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     flag(cx, unit, args);
     keep(cx, args);
 }
 
-/// Reads a keyword of TLS with a number.
+/// Validates and stores a TLS keyword with an integer argument.
 pub(crate) fn tls_integer(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     integer(cx, unit, args);
     keep(cx, args);
 }
 
-/// A number about HTTP/2, which is kept.
+/// Validates and stores an integer `tune.h2.*` setting.
 pub(crate) fn http2_integer(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     integer(cx, unit, args);
     if let Ok(value) = args.get(1).parse() {
@@ -51,13 +51,13 @@ pub(crate) fn http2_integer(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     }
 }
 
-/// Reads a keyword of TLS with `on` or `off`.
+/// Validates and stores a TLS keyword that takes `on` or `off`.
 pub(crate) fn tls_on_off(cx: &mut Cx<'_>, unit: &mut (), args: &Args<'_>) {
     on_off(cx, unit, args);
     keep(cx, args);
 }
 
-/// Reads a keyword of TLS with a time, which is kept in seconds.
+/// Parses a TLS keyword that takes a time, and stores the time in seconds.
 pub(crate) fn tls_seconds(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (name, text) = (args.get(0), args.get(1));
     match crate::value::time(text, "s") {
@@ -68,20 +68,20 @@ pub(crate) fn tls_seconds(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// Reads a keyword of TLS with any arguments.
+/// Stores a TLS keyword with any number of arguments.
 pub(crate) fn tls_words(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     keep(cx, args);
 }
 
-/// Keeps a line about TLS as written.
+/// Stores the line unparsed in the global TLS settings.
 pub(super) fn keep(cx: &mut Cx<'_>, args: &Args<'_>) {
     cx.config.global.tls.push((args.get(0).to_owned(), args.owned(1)));
 }
 
-/// Any arguments.
+/// Accepts any arguments without validation.
 pub(crate) fn words(_: &mut Cx<'_>, _: &mut (), _: &Args<'_>) {}
 
-/// A Lua file.
+/// Parses `lua-load` and `lua-load-per-thread`, checking that the file is readable.
 pub(crate) fn lua(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, file) = (args.get(0), args.get(1));
     let chosen = cx.config.uses.first(|word| word.name == "tune.lua.bool-sample-conversion").is_some();
@@ -95,14 +95,14 @@ pub(crate) fn lua(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if file.is_empty() {
         cx.wrong(args, 0, format!("'{word}' expects a file name as parameter."));
     } else if let Err(error) = cx.read(file) {
-        // Without the number that Rust adds.
+        // Strip the `(os error N)` suffix that Rust appends.
         let error = error.to_string();
         let reason = error.split(" (os error").next().unwrap_or_default();
         cx.wrong(args, 1, format!("error in Lua file '{file}': cannot open {file}: {reason}"));
     }
 }
 
-/// Where Lua modules are looked for: a path and its kind.
+/// Validates `lua-prepend-path PATH [path|cpath]`.
 pub(crate) fn lua_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, "'lua-prepend-path' expects to receive a <path> as argument");
@@ -111,7 +111,7 @@ pub(crate) fn lua_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// A number.
+/// Validates a keyword that takes one integer argument.
 pub(crate) fn integer(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let word = args.get(0);
     let text = args.get(1);
@@ -122,7 +122,7 @@ pub(crate) fn integer(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `on` or `off`.
+/// Validates a keyword that takes `on` or `off`.
 pub(crate) fn on_off(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let word = args.get(0);
     if cx.too_many(args, 1) {

@@ -1,4 +1,4 @@
-//! What the process is: user, folders, threads, names.
+//! Parsers for global process settings, such as user, directories, threads and node name.
 
 use crate::context::{Args, Cx};
 use crate::model::{CpuMap, MasterWorker};
@@ -137,10 +137,11 @@ pub(crate) fn fd_hard_limit(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// The most threads of a group: without `thread-groups` HAProxy runs no more of those that are asked for.
+/// Maximum number of threads in a thread group. Without `thread-groups`, HAProxy caps `nbthread` at
+/// this value.
 const GROUP: u32 = 64;
 
-/// The number behind a keyword of the first section, which may be up to `most`.
+/// Parses a count from 1 to `max` for a keyword that must precede all non-global sections.
 fn early(cx: &mut Cx<'_>, args: &Args<'_>, what: &str, most: u32) -> Option<u32> {
     let (word, text) = (args.get(0), args.get(1));
     if cx.after_global {
@@ -170,13 +171,13 @@ pub(crate) fn nbthread(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `thread-groups COUNT`, `thread-group NUMBER THREADS`.
+/// Validates `thread-groups COUNT` and `thread-group NUMBER THREADS`.
 pub(crate) fn thread_groups(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let what = if args.get(0) == "thread-group" { "thread-group number" } else { "value" };
     early(cx, args, what, 32);
 }
 
-/// `nbproc N`: what processes did, threads do today.
+/// Translates the removed `nbproc N` to `nbthread N`.
 pub(crate) fn nbproc(cx: &mut Cx<'_>, args: &Args<'_>) {
     let text = "nbproc is not supported any more since HAProxy 2.5. Threads will automatically be used on multi-processor machines if available.";
     match args.get(1).parse::<u32>() {
@@ -196,7 +197,7 @@ pub(crate) fn nbproc(cx: &mut Cx<'_>, args: &Args<'_>) {
     }
 }
 
-/// `debug`: the `-d` of the command line.
+/// Warns about the removed `debug` keyword, which is replaced by the `-d` option.
 pub(crate) fn debug(cx: &mut Cx<'_>, args: &Args<'_>) {
     cx.obsolete();
     cx.warn(
@@ -239,7 +240,7 @@ pub(crate) fn strict_limits(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `nosplice`: streams are copied.
+/// Parses `nosplice`, which disables kernel splicing.
 pub(crate) fn nosplice(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if !cx.too_many(args, 0) {
         cx.config.global.nosplice = true;
@@ -298,7 +299,7 @@ pub(crate) fn spread_checks(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `unix-bind [prefix P] [mode M] [user U] [uid N] [group G] [gid N]`.
+/// Parses `unix-bind [prefix P] [mode M] [user U] [uid N] [group G] [gid N]`.
 pub(crate) fn unix_bind(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     for index in (1..args.len()).step_by(2) {
         if !matches!(args.get(index), "prefix" | "mode" | "uid" | "gid" | "user" | "group") {
@@ -322,7 +323,7 @@ pub(crate) fn unix_bind(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `default-path current|config|parent|origin PATH`.
+/// Parses `default-path current|config|parent|origin PATH`.
 pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     match args.get(1) {
         "origin" if !args.has(2) => {
@@ -339,7 +340,7 @@ pub(crate) fn default_path(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     }
 }
 
-/// `cpu-map [auto:][GROUP/]THREADS CPUS...`.
+/// Parses `cpu-map [auto:][GROUP/]THREADS CPUS...`.
 pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     if args.get(2).is_empty() {
         cx.wrong(args, 0, "cpu-map expects a thread group number  ('all', 'odd', 'even', a number from 1 to 64 or a range),  followed by a list of CPU ranges with numbers from 0 to 63.");
@@ -350,7 +351,7 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         Some(range) => (true, range),
         None => (false, text),
     };
-    // `1/1-4`: threads 1 to 4 of group 1. `1-4` alone means groups, and with one group all its threads.
+    // `1/1-4` selects threads 1 to 4 of group 1. Without a slash, the range selects groups.
     let parts = range.split_once('/');
     let (wrong, count) = match (parts, span(parts.map_or(range, |parts| parts.0))) {
         (Some((_, threads)), Ok(_)) => (threads, span(threads)),
@@ -386,18 +387,19 @@ pub(crate) fn cpu_map(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
         cx.wrong(args, 1, text);
         return;
     }
-    // Without a group's number all of its threads are meant.
+    // A range of groups, without a thread part, selects all threads.
     let (first, last) = if parts.is_some() { (first, last) } else { (1, MOST_THREADS) };
     let place = cx.place.clone();
     cx.config.global.cpu_map.push(CpuMap { auto, first, last, cpus, place });
 }
 
-/// The highest number of a thread or group.
+/// Highest thread or group number that `cpu-map` accepts.
 const MOST_THREADS: u32 = 64;
-/// How many CPUs a set can name.
+/// Number of CPUs that a CPU set can hold.
 const MOST_CPUS: u32 = 1024;
 
-/// `N`, `N-M` (either first), `N-`, `all`, `odd`, `even`; else what is said about numbers, where they are too large.
+/// Parses a thread or group range: `N`, `N-M` (in either order), `N-`, `all`, `odd` or `even`. The
+/// error is a hint to append to the message, empty unless a number is out of range.
 fn span(text: &str) -> Result<(u32, u32), String> {
     if matches!(text, "all" | "odd" | "even") {
         return Ok((1, MOST_THREADS));

@@ -1,4 +1,4 @@
-//! Stats sockets and what log lines carry.
+//! Parsers for global stats socket, logging and state file settings.
 
 use crate::context::{Args, Cx};
 use crate::model::{Bind, BindOptions, StatsSocket};
@@ -28,7 +28,7 @@ pub(crate) fn server_state_file(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     cx.config.global.server_state_file = Some(args.get(1).to_owned());
 }
 
-/// `stats-file PATH`.
+/// Parses `stats-file PATH`.
 pub(crate) fn stats_file(cx: &mut Cx<'_>, section: &mut (), args: &Args<'_>) {
     super::plain::word(cx, section, args);
     cx.config.global.stats_file = Some(args.get(1).to_owned()).filter(|path| !path.is_empty());
@@ -42,7 +42,7 @@ pub(crate) fn server_state_base(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     cx.config.global.server_state_base = Some(args.get(1).to_owned());
 }
 
-/// `stats socket ADDRESS OPTIONS`.
+/// Parses `stats socket ADDRESS OPTIONS`.
 pub(crate) fn stats_socket(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let text = args.get(2);
     if text.is_empty() {

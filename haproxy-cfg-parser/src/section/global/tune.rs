@@ -1,4 +1,4 @@
-//! Values of `tune.*` that change what lb does.
+//! Parsers for the `tune.*` settings that affect lb's behaviour.
 
 use super::plain::keep;
 use crate::context::{Args, Cx};
@@ -8,7 +8,7 @@ use crate::value;
 fn number(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<i64> {
     if args.get(1).is_empty() {
         let word = args.get(0);
-        // HAProxy ends some of these sentences, and some not.
+        // HAProxy omits the final full stop for these two keywords.
         let end = if matches!(word, "tune.bufsize" | "tune.maxaccept") { "" } else { "." };
         cx.wrong(args, 0, format!("'{word}' expects an integer argument{end}"));
         return None;
@@ -16,7 +16,7 @@ fn number(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<i64> {
     (!cx.too_many(args, 1)).then(|| value::lenient_integer(args.get(1)))
 }
 
-/// A positive number of bytes, with the units of sizes.
+/// Parses a positive size in bytes, with an optional unit suffix.
 fn positive(cx: &mut Cx<'_>, args: &Args<'_>, slot: fn(&mut Tune) -> &mut Option<usize>) {
     if number(cx, args).is_none() {
         return;
@@ -37,7 +37,7 @@ macro_rules! sizes {
 
 sizes!(bufsize, maxrewrite, http_logurilen, http_cookielen);
 
-/// `tune.stick-counters`: how many `track-sc` rules may count.
+/// Parses `tune.stick-counters`, the number of counters available to `track-sc` rules.
 pub(crate) fn stick_counters(cx: &mut Cx<'_>, _: &mut (), args: &Args<'_>) {
     let (word, text) = (args.get(0), args.get(1));
     match text.parse() {

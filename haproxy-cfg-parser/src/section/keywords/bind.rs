@@ -3,16 +3,15 @@
 use crate::context::Cx;
 use crate::section::bind::set;
 
-/// An option of a `bind` line.
+/// Table entry for an option of a `bind` line.
 pub(crate) struct BindOption {
-    /// The name.
     pub(crate) name: &'static str,
-    /// How many words follow it.
+    /// Number of arguments.
     pub(crate) args: usize,
     pub(crate) parse: set::Parse,
-    /// A line of doc.
+    /// One-line description.
     pub(crate) doc: &'static str,
-    /// The words in an example.
+    /// Example arguments.
     pub(crate) example: &'static str,
 }
 
@@ -24,7 +23,7 @@ const fn one(name: &'static str, parse: set::Parse, doc: &'static str, example: 
     BindOption { name, args: 1, parse, doc, example }
 }
 
-/// Keeps a version of TLS.
+/// Validates and stores the argument of `ssl-min-ver` or `ssl-max-ver`.
 fn tls_version(
     cx: &mut Cx<'_>,
     bind: &mut crate::model::BindOptions,
@@ -35,7 +34,7 @@ fn tls_version(
     kept(cx, bind, name, value)
 }
 
-/// Keeps the option as written.
+/// Stores an option and its unparsed argument in `BindOptions::others`.
 fn kept(
     _: &mut Cx<'_>,
     bind: &mut crate::model::BindOptions,
@@ -52,7 +51,7 @@ fn kept(
     Ok(())
 }
 
-/// The rows.
+/// All `bind` options.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[BindOption] = &[
     one("accept-netscaler-cip", set::accept_netscaler, "Reads the client's address from a NetScaler header with this magic number.", "1"),

@@ -1,9 +1,8 @@
-//! Keywords of the `cluster` section, which only lb has.
+//! Keywords of the `cluster` section, an lb extension.
 
 use super::{BOTH, Keyword};
 use crate::section::cluster::{self, Draft};
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<Draft>] = &[
     Keyword::new("bind", BOTH, cluster::bind, "Where this node listens for the others, if not on its node address.", "bind 0.0.0.0:7000"),

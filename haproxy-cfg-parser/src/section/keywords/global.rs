@@ -1,4 +1,4 @@
-//! Keywords of the `global` section (manual 3), but `tune.*` and `log`.
+//! Keywords of the `global` section (manual 3), except `tune.*` and `log`.
 
 use super::{BOTH, Keyword};
 use crate::context::{Args, Cx};
@@ -13,7 +13,6 @@ const fn row(
     Keyword::new(name, BOTH, parse, doc, example)
 }
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<()>] = &[
     row("51degrees-cache-size", plain::word, "Cache of the 51Degrees detector.", "51degrees-cache-size 1"),

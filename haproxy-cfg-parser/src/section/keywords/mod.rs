@@ -1,4 +1,4 @@
-//! Keywords that start a line, and options of `bind` and `server` lines.
+//! Tables of section keywords and of `bind` and `server` options.
 
 pub(crate) mod bind;
 pub(crate) mod cluster;
@@ -16,31 +16,31 @@ use crate::context::{Args, Cx};
 use crate::language::Row;
 use crate::model::Class;
 
-/// Sections in which a keyword acts: bits of [`FE`] and [`BE`].
+/// Proxy capabilities to which a keyword applies: a bit mask of [`FE`] and [`BE`].
 pub(crate) type Sides = u8;
-/// The keyword acts in frontends.
+/// The keyword applies to frontends.
 pub(crate) const FE: Sides = 1;
-/// The keyword acts in backends.
+/// The keyword applies to backends.
 pub(crate) const BE: Sides = 2;
-/// The keyword acts in both.
+/// The keyword applies to both frontends and backends.
 pub(crate) const BOTH: Sides = FE | BE;
 
-/// A keyword that starts a line.
+/// Table entry for a keyword that starts a line.
 pub(crate) struct Keyword<T: 'static> {
-    /// The canonical name: one word, or two as in `timeout client`.
+    /// Canonical name: one word, or two as in `timeout client`.
     pub(crate) name: &'static str,
-    /// Where it acts.
+    /// Whether the keyword applies to frontends, backends or both.
     pub(crate) sides: Sides,
-    /// The keyword may stand in `defaults`.
+    /// Whether the keyword is allowed in `defaults` sections.
     pub(crate) defaults: bool,
-    /// In the wrong section it is an error rather than a warning.
+    /// Whether using the keyword in the wrong kind of proxy is an error rather than a warning.
     pub(crate) strict: bool,
-    /// What to write instead in the wrong section.
+    /// Hint shown if the keyword is used in the wrong kind of proxy.
     pub(crate) hint: &'static str,
     pub(crate) parse: fn(&mut Cx<'_>, &mut T, &Args<'_>),
-    /// A line of doc.
+    /// One-line description.
     pub(crate) doc: &'static str,
-    /// A line that parses.
+    /// A valid example line.
     pub(crate) example: &'static str,
 }
 
@@ -55,26 +55,26 @@ impl<T> Keyword<T> {
         Self { name, sides, defaults: true, strict: false, hint: "", parse, doc, example }
     }
 
-    /// The keyword may not stand in `defaults`.
+    /// Forbids the keyword in `defaults` sections.
     pub(crate) const fn not_in_defaults(mut self) -> Self {
         self.defaults = false;
         self
     }
 
-    /// In the wrong section it is an error.
+    /// Makes use of the keyword in the wrong kind of proxy an error instead of a warning.
     pub(crate) const fn strict(mut self) -> Self {
         self.strict = true;
         self
     }
 
-    /// What to write instead in the wrong section.
+    /// Sets the hint shown if the keyword is used in the wrong kind of proxy.
     pub(crate) const fn hint(mut self, hint: &'static str) -> Self {
         self.hint = hint;
         self
     }
 }
 
-/// Every row of these tables.
+/// Returns descriptions of all sections, section keywords, and `bind` and `server` options.
 pub(crate) fn rows() -> Vec<Row> {
     let mut rows: Vec<Row> = Vec::new();
     add(&mut rows, "global", global::ROWS);
@@ -115,7 +115,7 @@ fn add<T>(rows: &mut Vec<Row>, section: &'static str, table: &[Keyword<T>]) {
     rows.extend(table.iter().map(|row| Row::keyword(section, row.name, row.doc, row.example)));
 }
 
-/// Sections with a file of their own.
+/// Names and descriptions of the sections that are not listed in `other::SECTIONS`.
 const SECTIONS: &[(&str, &str)] = &[
     ("cluster", "Nodes that share a virtual address and agree on health."),
     ("http-errors", "A named set of error pages."),

@@ -1,4 +1,4 @@
-//! `option NAME` (manual 4.2).
+//! Table of the `option NAME` keywords of proxies (manual 4.2).
 
 use super::{BE, BOTH, FE, Sides};
 use crate::context::{Args, Cx};
@@ -6,27 +6,27 @@ use crate::model::Options;
 use crate::section::draft::Draft;
 use crate::section::proxy::{check, forwarded, option as set};
 
-/// An option of a proxy.
+/// Table entry for a proxy's `option` keyword.
 pub(crate) struct ProxyOption {
-    /// The canonical name: `option httplog`.
+    /// Canonical name, e.g. `option httplog`.
     pub(crate) name: &'static str,
     pub(crate) sides: Sides,
     pub(crate) kind: Kind,
-    /// A line of doc.
+    /// One-line description.
     pub(crate) doc: &'static str,
-    /// A line that parses.
+    /// A valid example line.
     pub(crate) example: &'static str,
 }
 
-/// How an option is set.
+/// Syntax and parser of a proxy option.
 pub(crate) enum Kind {
-    /// On or off; `no` turns it off.
+    /// A boolean option with its setter; `no` disables it.
     Switch(fn(&mut Options, bool)),
-    /// On or off, not typed yet.
+    /// A boolean option without a field of its own, stored in `Options::others`.
     Untyped,
-    /// With words of its own; `no` is an error.
+    /// An option with its own parser; a `no` prefix is an error.
     Words(fn(&mut Cx<'_>, &mut Draft, &Args<'_>)),
-    /// With words of its own; true for `no`.
+    /// An option with its own parser, whose last parameter is true for a `no` prefix.
     Negatable(fn(&mut Cx<'_>, &mut Draft, &Args<'_>, bool)),
 }
 
@@ -42,7 +42,7 @@ const fn option(
     ProxyOption { name, sides, kind, doc, example }
 }
 
-/// The rows.
+/// All proxy options.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[ProxyOption] = &[
     option("option abortonclose", BOTH, Switch(|o, on| o.abortonclose = Some(on)), "Gives up a waiting request whose client has gone.", "option abortonclose"),

@@ -1,4 +1,4 @@
-//! Sections of one name each, and their keywords.
+//! Keyword tables of the auxiliary sections, such as `peers`, `cache` and `ring`.
 
 use super::{BOTH, Keyword};
 use crate::context::{Args, Cx};
@@ -7,23 +7,25 @@ use crate::section::{
     acme, cache, crt_store, fcgi_app, log_forward, log_profile, peers, program, ring, traces,
 };
 
-/// A section, and what its lines are.
+/// Table entry for a kind of section and its keywords.
 pub(crate) struct Section {
-    /// The word that starts it.
+    /// Keyword that starts the section.
     pub(crate) name: &'static str,
-    /// The section needs a name; what is said after the place if it has none.
+    /// Error text, appended to the location, for a header without a name. `None` if the name is
+    /// optional.
     pub(crate) unnamed: Option<&'static str>,
-    /// What is said after the place about an unknown keyword, `{}`.
+    /// Error text, appended to the location, for an unknown keyword. `{}` is replaced with the
+    /// keyword.
     pub(crate) unknown: &'static str,
-    /// Starts one of that name.
+    /// Creates a section with the given name.
     pub(crate) open: fn(&mut Cx<'_>, &str),
-    /// What it is for.
+    /// One-line description.
     pub(crate) doc: &'static str,
-    /// The keywords.
+    /// Keywords allowed in the section.
     pub(crate) keywords: &'static [Keyword<Modifier>],
 }
 
-/// The section that a word starts.
+/// Looks up a kind of section by its keyword.
 pub(crate) fn section(name: &str) -> Option<&'static Section> {
     SECTIONS.iter().find(|section| section.name == name)
 }
@@ -37,7 +39,7 @@ const fn row(
     Keyword::new(name, BOTH, parse, doc, example)
 }
 
-/// The sections.
+/// All table-driven sections.
 #[rustfmt::skip]
 pub(crate) const SECTIONS: &[Section] = &[
     Section { name: "peers", doc: "Processes that share stick tables.", unnamed: Some(" : missing name for peers section."), unknown: " : unknown keyword '{}' in 'peers' section", open: peers::open, keywords: &[

@@ -1,4 +1,5 @@
-//! Keywords of `defaults`, `frontend`, `listen` and `backend` sections (manual 4), but `option` and `timeout`.
+//! Keywords of `defaults`, `frontend`, `listen` and `backend` sections (manual 4), except `option`
+//! and `timeout`.
 
 use super::{BE, BOTH, FE, Keyword};
 use crate::context::{Args, Cx};
@@ -17,7 +18,6 @@ const fn row(
     Keyword::new(name, sides, parse, doc, example)
 }
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<Draft>] = &[
     row("acl", BOTH, acl::acl, "A named test of a sample.", "acl a path_beg /x"),

@@ -3,7 +3,6 @@
 use super::{BOTH, Keyword};
 use crate::section::resolvers;
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<()>] = &[
     Keyword::new("accepted_payload_size", BOTH, resolvers::payload, "Largest UDP answer.", "accepted_payload_size 8192"),

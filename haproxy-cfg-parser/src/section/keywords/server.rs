@@ -2,16 +2,15 @@
 
 use crate::section::server::{protocol, set};
 
-/// An option of a `server` line.
+/// Table entry for an option of a `server` line.
 pub(crate) struct ServerOption {
-    /// The name.
     pub(crate) name: &'static str,
-    /// How many words follow it.
+    /// Number of arguments.
     pub(crate) args: usize,
     pub(crate) parse: set::Parse,
-    /// A line of doc.
+    /// One-line description.
     pub(crate) doc: &'static str,
-    /// The words in an example.
+    /// Example arguments.
     pub(crate) example: &'static str,
 }
 
@@ -30,7 +29,7 @@ const fn one(
 
 use set::kept;
 
-/// The rows.
+/// All `server` options except `source`.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[ServerOption] = &[
     one("addr", set::addr, "Where health checks go.", "127.0.0.1"),
@@ -160,5 +159,6 @@ pub(crate) const ROWS: &[ServerOption] = &[
     one("ws", kept, "How WebSocket connections are made.", "auto"),
 ];
 
-/// `source` and its words, which are read apart from the rows.
+/// Name and description of the `source` option, which has a variable number of arguments and is
+/// parsed separately.
 pub(crate) const SOURCE: (&str, &str) = ("source", "The address to connect from.");

@@ -1,10 +1,9 @@
-//! `timeout NAME TIME` (manual 4.2).
+//! Table of the `timeout NAME TIME` keywords (manual 4.2).
 
 use super::{BE, BOTH, FE, Keyword};
 use crate::section::draft::Draft;
 use crate::section::proxy::timeout as set;
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<Draft>] = &[
     Keyword::new("timeout check", BE, set::check, "Time for a health check after its connection.", "timeout check 2s"),

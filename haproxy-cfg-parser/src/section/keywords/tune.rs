@@ -1,4 +1,4 @@
-//! `tune.*` of the `global` section (manual 3.2).
+//! Table of the `tune.*` keywords of the `global` section (manual 3.2).
 
 use super::{BOTH, Keyword};
 use crate::context::{Args, Cx};
@@ -13,7 +13,6 @@ const fn row(
     Keyword::new(name, BOTH, parse, doc, example)
 }
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<()>] = &[
     row("tune.applet.zero-copy-forwarding", plain::on_off, "Applets forward without copies.", "tune.applet.zero-copy-forwarding on"),

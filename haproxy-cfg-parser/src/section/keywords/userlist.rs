@@ -3,7 +3,6 @@
 use super::{BOTH, Keyword};
 use crate::section::userlist;
 
-/// The rows.
 #[rustfmt::skip]
 pub(crate) const ROWS: &[Keyword<()>] = &[
     Keyword::new("group", BOTH, userlist::group, "A group, and users in it.", "group admins users a,b"),

@@ -1,4 +1,4 @@
-//! `acl NAME TEST`.
+//! Parses `acl NAME TEST` lines.
 
 use crate::context::{Acls, Args, Cx};
 use crate::expr;
@@ -23,7 +23,7 @@ fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>) -> bool {
     true
 }
 
-/// Reads the line; what it defines is known from now on, even if it is wrong.
+/// Parses an `acl` line and registers its name, even if the test is invalid.
 pub(crate) fn read(cx: &mut Cx<'_>, acls: &mut Acls, args: &Args<'_>) -> Option<Acl> {
     let name = args.get(1);
     if !name_is_good(cx, args) {
@@ -41,7 +41,7 @@ pub(crate) fn read(cx: &mut Cx<'_>, acls: &mut Acls, args: &Args<'_>) -> Option<
             Some(Acl { name: name.into(), test })
         }
         Err(reason) => {
-            // Later conditions that name it are not wrong as well.
+            // Register the name anyway, to avoid follow-up errors in conditions that use it.
             acls.add(name, "", u32::MAX);
             cx.wrong(args, 1, format!("error detected while parsing ACL '{name}' : {reason}."));
             None

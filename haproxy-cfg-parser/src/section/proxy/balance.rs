@@ -1,4 +1,4 @@
-//! `balance` and `hash-type`.
+//! Parses `balance` and `hash-type` lines.
 
 use crate::context::{Args, Cx};
 use crate::expr;

@@ -1,4 +1,4 @@
-//! `cookie NAME ...` of a backend.
+//! Parses a backend's `cookie NAME ...` line.
 
 use crate::context::{Args, Cx};
 use crate::model::{Cookie, CookieMode};

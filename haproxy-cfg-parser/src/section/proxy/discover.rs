@@ -1,15 +1,16 @@
-//! `discover`: servers that a directory knows, which only lb has.
+//! Parses `discover` lines, an lb extension for service discovery.
 
 use crate::context::{Args, Cx};
 use crate::model::{Directory, Discover, Docker, Kubernetes};
 use crate::section::draft::Draft;
 
-/// Servers that are taken from a directory where the line has no `max`.
+/// Default limit on the number of discovered servers.
 const MAX: usize = 100;
-/// The most that a line may ask for.
+/// Highest value accepted for `max`.
 const HIGHEST: usize = 10_000;
 
-/// `discover DIRECTORY ...`, then its own parameters, `max N`, and `server PARAM...`.
+/// Parses `discover SOURCE ...`, followed by source-specific options, `max N` and
+/// `server OPTION...`.
 pub(crate) fn discover(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (directory, mut index) = match directory(args) {
         Ok(read) => read,
@@ -43,7 +44,8 @@ pub(crate) fn discover(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.discover.push(line);
 }
 
-/// The source that knows the servers, and the place of the next word; or the place of a wrong word, and the fault.
+/// Parses the discovery source and returns it with the index of the next word. An error holds the
+/// index of the invalid word and a message.
 fn directory(args: &Args<'_>) -> Result<(Directory, usize), (usize, String)> {
     let (one, two) = (args.get(2), args.get(3));
     let pair = |what: &str| {
@@ -89,7 +91,7 @@ fn directory(args: &Args<'_>) -> Result<(Directory, usize), (usize, String)> {
     }
 }
 
-/// A parameter of a directory's own.
+/// Applies an option that is specific to the discovery source, such as `token`.
 fn parameter(directory: &mut Directory, word: &str, value: &str) -> Result<(), String> {
     let place = match (directory, word) {
         (Directory::Docker(docker), "port") => {
@@ -115,13 +117,13 @@ fn parameter(directory: &mut Directory, word: &str, value: &str) -> Result<(), S
     Ok(())
 }
 
-/// An address without a path.
+/// Returns true if `text` is a URL with the given scheme and only a host and optional port.
 fn is_url(text: &str, scheme: &str) -> bool {
     let plain = |byte: u8| byte.is_ascii_graphic() && !b"/?#@".contains(&byte);
     text.strip_prefix(scheme).is_some_and(|rest| !rest.is_empty() && rest.bytes().all(plain))
 }
 
-/// Characters that may stand in a URL's path as they are.
+/// Returns true if `text` is non-empty and needs no escaping in a URL path.
 fn is_name(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.~".contains(&byte))
 }

@@ -1,10 +1,10 @@
-//! `email-alert` lines.
+//! Parses `email-alert` lines.
 
 use crate::context::{Args, Cx};
 use crate::section::draft::Draft;
 use crate::value;
 
-/// `email-alert from|to|myhostname|level|mailers WORD`.
+/// Parses `email-alert from|to|myhostname|level|mailers VALUE`.
 pub(crate) fn email_alert(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (word, value) = (args.get(1), args.get(2));
     if value.is_empty() {

@@ -1,4 +1,4 @@
-//! `errorfile`, `errorfiles`, `errorloc` and relatives.
+//! Parses `errorfile`, `errorfiles`, `errorloc` and `http-error` lines.
 
 use crate::context::{Args, Cx};
 use crate::expr::Site;
@@ -6,7 +6,7 @@ use crate::model::{ActionArg, ErrorFile, ErrorPage};
 use crate::rule::{self, Reader};
 use crate::section::draft::Draft;
 
-/// Statuses that have an error page.
+/// Status codes for which an error page can be defined.
 pub(crate) const STATUSES: &[u16] = &[
     200, 400, 401, 403, 404, 405, 407, 408, 410, 413, 414, 421, 422, 425, 429, 431, 500, 501, 502, 503, 504,
 ];
@@ -21,12 +21,13 @@ fn status(cx: &mut Cx<'_>, args: &Args<'_>, index: usize) -> Option<u16> {
     status
 }
 
-/// `errorfile CODE FILE`.
+/// Parses a proxy's `errorfile CODE FILE` line.
 pub(crate) fn errorfile(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.error_pages.extend(file(cx, args, "errorfile : ").map(ErrorPage::File));
 }
 
-/// `errorfile CODE FILE` of any section; `title` begins the message about missing words.
+/// Parses `errorfile CODE FILE` in any section and reads the file. `title` is the prefix of errors
+/// about the argument count.
 pub(crate) fn file(cx: &mut Cx<'_>, args: &Args<'_>, title: &str) -> Option<ErrorFile> {
     let path = args.get(2);
     if path.is_empty() {
@@ -47,7 +48,7 @@ pub(crate) fn file(cx: &mut Cx<'_>, args: &Args<'_>, title: &str) -> Option<Erro
     }
 }
 
-/// `errorfiles NAME [CODE]*`.
+/// Parses `errorfiles NAME [CODE]*`.
 pub(crate) fn errorfiles(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let name = args.get(1).to_owned();
     if name.is_empty() {
@@ -60,7 +61,7 @@ pub(crate) fn errorfiles(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.error_pages.extend(statuses.map(|statuses| ErrorPage::Section { name, statuses, place }));
 }
 
-/// `errorloc CODE URL` and its forms with a fixed redirection.
+/// Parses `errorloc CODE URL`, `errorloc302` and `errorloc303`.
 pub(crate) fn errorloc(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (name, url) = (args.get(0), args.get(2));
     if url.is_empty() {
@@ -72,7 +73,7 @@ pub(crate) fn errorloc(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.error_pages.push(ErrorPage::Location { status, code, url: url.into() });
 }
 
-/// `http-error status CODE [REPLY]`.
+/// Parses `http-error status CODE [REPLY]`.
 pub(crate) fn http_error(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1) != "status" {
         cx.wrong(args, 0, "http-error : expects at least a <status> as arguments.");

@@ -1,13 +1,13 @@
-//! `filter NAME ...` (manual 9).
+//! Parses `filter NAME ...` lines (manual 9).
 
 use super::kept::kept;
 use crate::context::{Args, Cx};
 use crate::section::draft::Draft;
 
-/// Words of a filter, and whether a value follows each.
+/// Options of a filter, as (name, whether it takes a value).
 type Words = &'static [(&'static str, bool)];
 
-/// Checks the words from `at` on and keeps the line; the error of an unknown word is `unknown`.
+/// Validates the filter's options from word `at` against `known`, then stores the line unparsed.
 fn words(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize, known: Words) {
     let name = args.get(1);
     let mut index = at;
@@ -28,7 +28,8 @@ fn words(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize, known: 
     kept(cx, draft, args);
 }
 
-/// The values of words that each stand before one, with their places. None: a word is wrong, which is told.
+/// Parses a filter's `NAME VALUE` options and returns the word index and value of each option in
+/// `known`. Returns `None` after reporting an error.
 pub(super) fn pairs<'a, const N: usize>(
     cx: &mut Cx<'_>,
     args: &Args<'a>,
@@ -52,12 +53,12 @@ pub(super) fn pairs<'a, const N: usize>(
     Some(found)
 }
 
-/// A filter without words.
+/// Parses a filter that takes no arguments.
 pub(crate) fn bare(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     words(cx, draft, args, 2, &[]);
 }
 
-/// A filter that names what it works with.
+/// Parses a filter whose only argument is a section name, as in `filter cache NAME`.
 fn named(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
         let text = format!("'filter' : '{} : expects a <name> argument'", args.get(1));

@@ -1,4 +1,4 @@
-//! `option forwarded`.
+//! Parses `option forwarded`.
 
 use crate::context::{Args, Cx, Turn};
 use crate::expr;
@@ -6,7 +6,7 @@ use crate::model::{Forwarded, ForwardedValue};
 use crate::section::draft::Draft;
 use crate::{Diagnostic, Severity};
 
-/// Reads the option with its words; `off`: `no option forwarded`.
+/// Parses `option forwarded` and its parameters. `off` is true for `no option forwarded`.
 pub(crate) fn forwarded(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off: bool) {
     draft.proxy.options.forwarded = None;
     if off {
@@ -62,7 +62,8 @@ pub(crate) fn forwarded(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, off
     draft.proxy.options.forwarded = Some(option);
 }
 
-/// An expression, which HAProxy reads after all lines.
+/// Parses the expression of a `*-expr` parameter. Errors are deferred, because HAProxy only parses
+/// these expressions after reading all lines.
 fn expression(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, index: usize) -> Option<ForwardedValue> {
     let text = args.get(index);
     match expr::sample(cx, text) {

@@ -1,4 +1,4 @@
-//! What a proxy is: `mode`, `id`, `description`, `disabled`, `enabled`.
+//! Parses a proxy's `mode`, `id`, `description`, `disabled` and `enabled` lines.
 
 use crate::context::{Args, Cx};
 use crate::model::{Mode, ProxyKind};
@@ -44,7 +44,7 @@ pub(crate) fn id(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     cx.too_many(args, 1);
 }
 
-/// An error if an earlier proxy has the number.
+/// Reports an error if an earlier proxy has the same `id`.
 fn same_id(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, id: u32) {
     let kind = |kind| match kind {
         ProxyKind::Frontend => "frontend",

@@ -1,11 +1,12 @@
-//! Keywords that are kept as written until the engine acts on them.
+//! Parsers for proxy keywords that have no field of their own and are stored unparsed in
+//! `Proxy::others`.
 
 use crate::context::{Args, Cx};
 use crate::expr;
 use crate::language::reach::Stage;
 use crate::section::draft::Draft;
 
-/// Keeps the line.
+/// Stores the line's keyword and unparsed arguments in `Proxy::others`.
 pub(crate) fn kept(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if let Some(name) = super::name_of(args) {
         let words = name.split(' ').count();
@@ -13,7 +14,7 @@ pub(crate) fn kept(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Keeps a line that must have an argument.
+/// Stores the line unparsed, after checking that it has an argument.
 pub(crate) fn kept_argument(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(name) = super::name_of(args) else { return };
     if args.get(name.split(' ').count()).is_empty() {
@@ -23,7 +24,7 @@ pub(crate) fn kept_argument(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     kept(cx, draft, args);
 }
 
-/// `hash-balance-factor PERCENT`.
+/// Parses `hash-balance-factor PERCENT`.
 pub(crate) fn balance_factor(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, "'hash-balance-factor' expects an integer argument.");
@@ -34,7 +35,7 @@ pub(crate) fn balance_factor(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>
     }
 }
 
-/// `max-keep-alive-queue COUNT`.
+/// Parses `max-keep-alive-queue COUNT`.
 pub(crate) fn keep_alive_queue(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, "'max-keep-alive-queue' expects expects an integer value (or -1 to disable)");
@@ -43,14 +44,15 @@ pub(crate) fn keep_alive_queue(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
     kept(cx, draft, args);
 }
 
-/// `server-state-file-name [FILE]`.
+/// Parses `server-state-file-name [FILE]`.
 pub(crate) fn state_file(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !cx.too_many(args, 1) {
         kept(cx, draft, args);
     }
 }
 
-/// `monitor-net NETWORK`, which HAProxy has removed; what replaces it is a rule, whose place among the others the writer knows.
+/// Rejects `monitor-net NETWORK`, which HAProxy has removed. It is not translated, because only the
+/// user can decide where the replacement rule belongs among the other rules.
 pub(crate) fn monitor_net(cx: &mut Cx<'_>, _: &mut Draft, args: &Args<'_>) {
     let network = args.get(1);
     let source = if network.is_empty() { "src".to_owned() } else { format!("src {network}") };
@@ -62,7 +64,7 @@ pub(crate) fn monitor_net(cx: &mut Cx<'_>, _: &mut Draft, args: &Args<'_>) {
     cx.help(format!("write `http-request return status 200 if {{ {source} }}` above the other rules"));
 }
 
-/// `http-send-name-header NAME`.
+/// Parses `http-send-name-header NAME`.
 pub(crate) fn send_name_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(1).is_empty() {
         cx.wrong(args, 0, "'http-send-name-header' requires a header string.");
@@ -71,7 +73,7 @@ pub(crate) fn send_name_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
     kept(cx, draft, args);
 }
 
-/// `compression algo NAME...`.
+/// Parses `compression algo NAME...`.
 pub(crate) fn compression_algo(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !args.has(2) {
         cx.wrong(args, 1, "'compression' : parameters expected after 'algo'");
@@ -86,7 +88,7 @@ pub(crate) fn compression_algo(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'
     kept(cx, draft, args);
 }
 
-/// `force-persist`, `ignore-persist`: a condition.
+/// Parses `force-persist` and `ignore-persist`, which require a condition.
 pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
     if !matches!(args.get(1), "if" | "unless") {
@@ -99,7 +101,7 @@ pub(crate) fn conditional(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// `load-server-state-from-file global|local|none`.
+/// Parses `load-server-state-from-file global|local|none`.
 pub(crate) fn server_state(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match args.get(1) {
         text @ ("global" | "local" | "none") => draft.proxy.load_server_state = Some(text.into()),

@@ -1,4 +1,5 @@
-//! Numbers of a proxy: `maxconn`, `fullconn`, `backlog`, `rate-limit sessions`, `retries`, `retry-on`, `http-reuse`.
+//! Parses a proxy's `maxconn`, `fullconn`, `backlog`, `rate-limit sessions`, `retries`, `retry-on`
+//! and `http-reuse` lines.
 
 use crate::context::{Args, Cx};
 use crate::model::HttpReuse;
@@ -60,7 +61,7 @@ pub(crate) fn rate_limit(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// What `retry-on` takes.
+/// Conditions accepted by `retry-on`.
 const RETRY_ON: &[&str] = &[
     "none",
     "conn-failure",

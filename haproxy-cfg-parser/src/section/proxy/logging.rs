@@ -1,4 +1,4 @@
-//! Log formats, unique ids and captures.
+//! Parses a proxy's log formats, unique ID settings and captures.
 
 use crate::context::{Args, Cx, FORMATS};
 use crate::expr::{self, Site};
@@ -30,7 +30,8 @@ fn format(
         cx.warn(args, 0, format!("{title} : '{name}' directive is ignored in backends."));
         return;
     }
-    // Only the last one counts.
+    // Only the last line with this keyword takes effect, so drop any deferred error from an earlier
+    // one.
     let turn = FORMATS.iter().find(|(format, _)| *format == name).map(|(_, turn)| *turn);
     let number = cx.config.proxies.len();
     let own = cx.late.iter().rposition(|(of, ..)| *of != number).map_or(0, |last| last + 1);
@@ -127,7 +128,7 @@ pub(crate) fn capture_cookie(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>
     draft.proxy.capture_cookie = Some(Capture { name: args.get(2).into(), len });
 }
 
-/// `declare capture request|response len N`.
+/// Parses `declare capture request|response len N`.
 pub(crate) fn declare_capture(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let request = match args.get(2) {
         "request" => true,

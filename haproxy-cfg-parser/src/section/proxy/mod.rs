@@ -1,4 +1,4 @@
-//! Lines of `defaults`, `frontend`, `listen` and `backend` sections (manual 4).
+//! Parses the lines of `defaults`, `frontend`, `listen` and `backend` sections (manual 4).
 
 pub(crate) mod acl;
 pub(crate) mod balance;
@@ -37,22 +37,22 @@ use std::sync::LazyLock;
 static INDEX: LazyLock<HashMap<&str, &Keyword<Draft>>> =
     LazyLock::new(|| proxy::ROWS.iter().chain(timeouts::ROWS).map(|row| (row.name, row)).collect());
 
-/// Words that a misspelt keyword may stand for besides those of the tables.
+/// Candidates for spelling suggestions in addition to the keywords in the tables.
 const OTHERS: [&str; 9] =
     ["option", "log", "listen", "frontend", "backend", "defaults", "contimeout", "clitimeout", "srvtimeout"];
 
-/// First words whose second word belongs to the name.
+/// First words of two-word keywords, such as `timeout` in `timeout client`.
 static FAMILIES: LazyLock<HashSet<&str>> =
     LazyLock::new(|| INDEX.keys().filter_map(|name| Some(name.split_once(' ')?.0)).collect());
 
-/// The sides that a section has.
+/// Returns the section's frontend and backend capabilities; `defaults` has both.
 pub(super) fn sides(draft: &Draft) -> Sides {
     let kind = draft.proxy.kind;
     let side = |has, bit| if has { bit } else { 0 };
     if draft.is_defaults { BOTH } else { side(kind.is_frontend(), FE) | side(kind.is_backend(), BE) }
 }
 
-/// A line of the section.
+/// Parses a line of a proxy or `defaults` section.
 pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier: Modifier) {
     let word = args.get(0);
     match word {
@@ -123,13 +123,13 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
     cx.setting = "";
 }
 
-/// Reads a line that acts on nothing, for what is wrong with its words.
+/// Parses an ignored line only to report errors in its arguments, then discards the result.
 fn idle(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, row: &Keyword<Draft>) {
     let (uses, references, late) = (cx.config.uses.len(), cx.references.len(), cx.late.len());
     let mut aside = draft.aside(cx);
     (row.parse)(cx, &mut aside, args);
     draft.acls = aside.acls;
-    // HAProxy keeps such rules, and warns of their order.
+    // HAProxy stores ignored rules too, so they still count for the warnings about rule order.
     draft.order = aside.order;
     cx.config.uses.truncate(uses);
     cx.references.truncate(references);
@@ -140,7 +140,7 @@ fn missing_side(sides: Sides) -> &'static str {
     if sides == FE { "frontend" } else { "backend" }
 }
 
-/// The warning about a keyword in a section that has no use for it.
+/// Warns that a keyword is ignored because the proxy lacks the frontend or backend capability.
 fn misplaced(
     cx: &mut Cx<'_>,
     draft: &Draft,
@@ -155,7 +155,8 @@ fn misplaced(
     cx.warn(args, index, format!("'{word}' ignored because {title} has no {side} capability.{hint}"));
 }
 
-/// The error of a family whose second word is unknown; false if the word starts no family.
+/// Reports a two-word keyword whose second word is unknown. Returns false if the first word does
+/// not start a two-word keyword.
 fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     let word = args.get(0);
     let second = args.get(1);
@@ -214,7 +215,8 @@ fn family(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     true
 }
 
-/// The row of a line's keyword. Names of two words may have arguments in parentheses: `http-check set-var(x)`.
+/// Looks up the table entry for a line's keyword. The second word of a keyword may have arguments
+/// in parentheses, as in `http-check set-var(x)`.
 fn find(args: &Args<'_>) -> Option<&'static Keyword<Draft>> {
     let word = args.get(0);
     if FAMILIES.contains(word) {
@@ -227,7 +229,7 @@ fn find(args: &Args<'_>) -> Option<&'static Keyword<Draft>> {
     INDEX.get(word).copied()
 }
 
-/// The canonical name of a line's keyword.
+/// Returns the canonical name of a line's keyword.
 fn name_of(args: &Args<'_>) -> Option<&'static str> {
     find(args).map(|row| row.name)
 }

@@ -1,4 +1,4 @@
-//! `option NAME ...`.
+//! Parses a proxy's `option NAME ...` lines.
 
 use super::{check, outdated};
 use crate::Severity;
@@ -82,7 +82,7 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, modifier
     }
 }
 
-/// An error about a word after an option that takes none.
+/// Reports an error if an option that takes no arguments has one.
 fn extra(cx: &mut Cx<'_>, args: &Args<'_>) {
     if args.has(2) {
         let text = format!("'option {}' cannot handle unexpected argument '{}'.", args.get(1), args.get(2));
@@ -164,7 +164,8 @@ pub(crate) fn httpslog(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.options.httpslog = true;
 }
 
-/// A warning if a defaults section has a log format already; `new`: what is said now.
+/// Warns if the directive `new` overrides a log format that was set earlier in a `defaults`
+/// section.
 pub(super) fn overrides(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, new: &str) {
     let options = &draft.proxy.options;
     let old = match options.httplog {
@@ -182,7 +183,7 @@ pub(super) fn overrides(cx: &mut Cx<'_>, draft: &Draft, args: &Args<'_>, new: &s
     }
 }
 
-/// The last of the log options and `log-format` counts.
+/// Clears the previous log format settings, because the last log option or `log-format` line wins.
 fn log_option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, name: &str) {
     overrides(cx, draft, args, name);
     draft.log_option = Some(cx.place.clone());

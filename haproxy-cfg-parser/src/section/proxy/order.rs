@@ -1,9 +1,9 @@
-//! Warnings about rules that run earlier than their place suggests.
+//! Warns about rules that are evaluated earlier than their position in the section suggests.
 
 use crate::context::{Args, Cx};
 use crate::section::draft::Draft;
 
-/// Kinds of rules in the order in which they run.
+/// Kinds of rules, in evaluation order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     TcpConnection,
@@ -27,11 +27,11 @@ const ALL: [(Kind, &str); 8] = [
     (Kind::UseServer, "use-server"),
 ];
 
-/// The kinds that a section has so far.
+/// Bit set of the rule kinds seen so far in a section.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Order(u8);
 
-/// Notes a rule, with a warning if one that runs later stands before it.
+/// Records a rule and warns if it follows a rule that is evaluated later.
 pub(crate) fn note(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, kind: Kind) {
     let seen = draft.order.0;
     let bit = |kind: Kind| 1_u8 << kind as u8;

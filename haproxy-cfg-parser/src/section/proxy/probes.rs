@@ -1,4 +1,4 @@
-//! `clitcpka-cnt`, `srvtcpka-idle` and their like: how silent connections are probed (manual 4.2).
+//! Parses the TCP keep-alive keywords, such as `clitcpka-cnt` and `srvtcpka-idle` (manual 4.2).
 
 use crate::context::{Args, Cx};
 use crate::model::TcpProbes;
@@ -6,7 +6,7 @@ use crate::section::draft::Draft;
 use crate::value::{self, TimeError};
 use std::time::Duration;
 
-/// What the line is about: those of clients or those of servers.
+/// Returns the client-side or server-side keep-alive settings, depending on the line's keyword.
 fn probes<'a>(draft: &'a mut Draft, args: &Args<'_>) -> &'a mut TcpProbes {
     if args.get(0).starts_with("cli") {
         &mut draft.proxy.client_probes
@@ -15,7 +15,7 @@ fn probes<'a>(draft: &'a mut Draft, args: &Args<'_>) -> &'a mut TcpProbes {
     }
 }
 
-/// A line without a value is wrong; else its value.
+/// Returns the line's argument, or reports an error if it is missing.
 fn word<'a>(cx: &mut Cx<'_>, args: &'a Args<'_>) -> Option<&'a str> {
     let text = args.get(1);
     if text.is_empty() {
@@ -25,7 +25,7 @@ fn word<'a>(cx: &mut Cx<'_>, args: &'a Args<'_>) -> Option<&'a str> {
     Some(text)
 }
 
-/// `clitcpka-cnt COUNT`, `srvtcpka-cnt COUNT`.
+/// Parses `clitcpka-cnt COUNT` and `srvtcpka-cnt COUNT`.
 pub(crate) fn count(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(text) = word(cx, args) else { return };
     let digits = text.strip_prefix(['-', '+']).unwrap_or(text);
@@ -34,18 +34,19 @@ pub(crate) fn count(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
         cx.wrong(args, 1, format!("'{name}' : unexpected character '{c}' in integer value '{text}'"));
         return;
     }
-    // What is not positive leaves it to the system.
+    // A zero or negative count selects the system default.
     let count = u32::try_from(value::lenient_integer(text)).ok().filter(|count| *count > 0);
     probes(draft, args).count = count;
 }
 
-/// `clitcpka-idle TIME`, `clitcpka-intvl TIME` and those of servers; in seconds where there is no unit.
+/// Parses `clitcpka-idle`, `clitcpka-intvl` and their `srvtcpka` counterparts. The default unit is
+/// seconds.
 pub(crate) fn time(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some(text) = word(cx, args) else { return };
     let name = args.get(0);
     match value::time(text, "s") {
         Ok(time) => {
-            // The system counts whole seconds.
+            // The kernel takes whole seconds, so round up.
             let seconds = time.as_millis().div_ceil(1000) as u64;
             let time = (seconds > 0).then(|| Duration::from_secs(seconds));
             let probes = probes(draft, args);

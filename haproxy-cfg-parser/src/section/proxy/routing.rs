@@ -1,4 +1,4 @@
-//! `use_backend`, `default_backend`, `use-server`, `monitor fail`, `monitor-uri`.
+//! Parses `use_backend`, `default_backend`, `use-server`, `monitor fail` and `monitor-uri` lines.
 
 use super::order::{self, Kind};
 use crate::context::{Args, Cx};

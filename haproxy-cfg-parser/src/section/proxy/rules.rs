@@ -1,4 +1,5 @@
-//! `http-request`, `http-response`, `http-after-response`, `tcp-request`, `tcp-response`, `redirect`.
+//! Parses `http-request`, `http-response`, `http-after-response`, `tcp-request`, `tcp-response` and
+//! `redirect` lines.
 
 use super::order::{self, Kind};
 use crate::Severity;
@@ -41,7 +42,8 @@ fn add(
     cx.bring_forward(about_condition, findings);
 }
 
-/// A warning if the rule before, in the same section, always ends the ruleset.
+/// Warns if the section's previous HTTP rule is final and unconditional, which makes this rule
+/// unreachable.
 fn unreachable(
     cx: &mut Cx<'_>,
     draft: &mut Draft,
@@ -66,7 +68,8 @@ fn unreachable(
     }
 }
 
-/// Room for what a `capture ... len N` rule captures. Its number joins the arguments.
+/// Allocates a slot for a `capture ... len N` rule and appends the slot number to the rule's
+/// arguments.
 fn give_slot(rule: &mut Rule, proxy: &mut Proxy) {
     let len = rule.action.args.iter().find_map(|arg| match arg {
         ActionArg::Keyed("len", Some(value)) => Some(&**value),
@@ -127,7 +130,7 @@ pub(crate) fn inspect_delay(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>)
     }
 }
 
-/// `redirect ...`: like the action, but applied after the `http-request` rules.
+/// Parses a standalone `redirect` line, which is evaluated after the `http-request` rules.
 pub(crate) fn redirect(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let title = draft.title();
     let stages = rule::stages(Ruleset::HttpRequest, draft.proxy.kind);

@@ -1,4 +1,4 @@
-//! `source` and `dispatch` of a backend.
+//! Parses a backend's `source` and `dispatch` lines.
 
 use crate::context::{Args, Cx};
 use crate::model::{Address, Source};

@@ -1,4 +1,4 @@
-//! `stats ...` of a proxy.
+//! Parses a proxy's `stats` lines.
 
 use crate::context::{Args, Cx};
 use crate::expr;

@@ -1,4 +1,4 @@
-//! `stick-table` and `stick` (manual 4.2).
+//! Parses `stick-table` and `stick` lines (manual 4.2).
 
 use super::kept::kept;
 use crate::context::{Args, Cx};
@@ -9,10 +9,10 @@ use crate::section::draft::Draft;
 use crate::value::{self, TimeError};
 use std::time::Duration;
 
-/// Which word is wrong, and why.
+/// Index of the invalid word and the error message.
 type Wrong = (usize, String);
 
-/// `stick on|match|store-request|store-response EXPR [table NAME] [CONDITION]`.
+/// Parses `stick on|match|store-request|store-response EXPR [table NAME] [CONDITION]`.
 pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
         cx.wrong(args, 1, "'stick' expects a fetch method.");
@@ -57,7 +57,7 @@ pub(crate) fn stick(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     kept(cx, draft, args);
 }
 
-/// `stick-table type T size N [expire T] [nopurge] [peers P] [store ...] ...`.
+/// Parses `stick-table type T size N [expire T] [nopurge] [peers P] [store ...] ...`.
 pub(crate) fn stick_table(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let name = draft.proxy.name.clone();
     match table(cx, args, 1, &name) {
@@ -79,7 +79,7 @@ pub(crate) fn stick_table(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Reads the words of a table from `at` on.
+/// Parses a stick table definition from word `at` to the end of the line.
 pub(crate) fn table(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, name: &str) -> Result<StickTable, Wrong> {
     let keyword = args.get(0);
     let wrong = |index: usize, text: String| (index, format!("{keyword}: {text}"));
@@ -148,7 +148,7 @@ pub(crate) fn table(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, name: &str) -> 
                     })?;
                 2
             }
-            // HAProxy takes nothing for nothing.
+            // HAProxy accepts `store` without an argument and ignores it.
             "store" if value.is_empty() => 1,
             "store" => {
                 store(cx, args, index + 1, &mut table).map_err(|text| wrong(index + 1, text))?;
@@ -200,9 +200,10 @@ pub(crate) fn table(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, name: &str) -> 
     }
 }
 
-/// Sets the length of keys, by the type or by `len` at `at`; how many words that took. Err: which of them is wrong.
+/// Sets the key length from the key type, or from a `len` option at word `at`. Returns the number
+/// of words consumed, or the index of the invalid word.
 fn length(args: &Args<'_>, at: usize, table: &mut StickTable) -> Result<usize, usize> {
-    // Where no length is said, HAProxy keeps 32 bytes, of which a text leaves one for its end.
+    // Without `len`, HAProxy uses 32 bytes, of which strings reserve one for the terminating NUL.
     table.length = match table.key {
         KeyType::Ip | KeyType::Integer => 4,
         KeyType::Ipv6 => 16,
@@ -217,7 +218,8 @@ fn length(args: &Args<'_>, at: usize, table: &mut StickTable) -> Result<usize, u
     Ok(2)
 }
 
-/// Names of what an entry may hold beside its key: alone, with a period, in an array, and in an array with a period.
+/// Stick table data types that take no arguments. `RATES` take a period, and `ARRAYS` take an
+/// element count (`gpc_rate` takes both).
 const SINGLE: &[&str] = &[
     "server_id",
     "server_key",
@@ -248,10 +250,11 @@ const RATES: &[&str] = &[
 ];
 const ARRAYS: &[&str] = &["gpt", "gpc", "gpc_rate"];
 
-/// Longest array of one entry.
+/// Maximum number of elements in an array data type.
 const LONGEST: u32 = 100;
 
-/// Reads the items of `store` at `at`: names, with a period or a number of elements in parentheses where they need one.
+/// Parses the comma-separated data types of `store` at word `at`, with their periods and element
+/// counts in parentheses.
 fn store(cx: &mut Cx<'_>, args: &Args<'_>, at: usize, table: &mut StickTable) -> Result<(), String> {
     let mut rest = args.get(at);
     while !rest.is_empty() {

@@ -1,4 +1,4 @@
-//! `timeout NAME TIME`.
+//! Parses a proxy's `timeout NAME TIME` lines.
 
 use crate::context::{Args, Cx};
 use crate::model::Timeouts;
@@ -50,7 +50,7 @@ fn set(
         Ok((time, _)) if time.as_millis() > 2_147_483_647 => cx.wrong(args, 2, overflow()),
         Ok((time, rest)) => {
             cx.trailing(args, 2, rest);
-            // Whole milliseconds, rounded up.
+            // Round up to whole milliseconds.
             let millis = time.as_micros().div_ceil(1000) as u64;
             *field(&mut draft.proxy.timeouts) = Some(Duration::from_millis(millis));
             if args.has(3) {
@@ -69,7 +69,7 @@ fn set(
     }
 }
 
-/// What is said of a section that lacks the times it needs.
+/// Returns HAProxy's warning for a section with missing timeouts.
 pub(crate) fn missing(kind: &str, name: &str) -> String {
     format!(
         "missing timeouts for {kind} '{name}'.\n   | While not properly invalid, you will certainly encounter various problems\n   | with such a configuration. To fix this, please ensure that all following\n   | timeouts are set to a non-zero value: 'client', 'connect', 'server'."

@@ -1,4 +1,4 @@
-//! `server`, `server-template` and `default-server` lines (manual 5.2).
+//! Parses `server`, `server-template` and `default-server` lines (manual 5.2).
 
 pub(crate) mod protocol;
 pub(crate) mod set;
@@ -14,7 +14,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::sync::{Arc, LazyLock};
 
-/// `server NAME ADDRESS OPTIONS`.
+/// Parses `server NAME ADDRESS OPTIONS`.
 pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if args.get(2).is_empty() {
         let text = format!("[{}] : 'server' expects <name> and <addr>[:<port>] as arguments.", cx.place);
@@ -55,7 +55,7 @@ pub(crate) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.servers.push(Arc::new(server));
 }
 
-/// `server-template PREFIX COUNT|LOW-HIGH ADDRESS OPTIONS`.
+/// Parses `server-template PREFIX COUNT|LOW-HIGH ADDRESS OPTIONS`.
 pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let place = cx.place.to_string();
     if args.get(3).is_empty() {
@@ -96,11 +96,12 @@ pub(crate) fn template(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Limits on the servers of one `server-template` line, and of all such lines.
+/// Maximum number of servers per `server-template` line; `MAX_TEMPLATED` limits the total of all
+/// lines.
 const MAX_TEMPLATE_SIZE: u32 = 100_000;
 const MAX_TEMPLATED: u32 = 1_000_000;
 
-/// `default-server OPTIONS`.
+/// Parses `default-server OPTIONS`.
 pub(crate) fn default_server(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let mut server = draft.default_server.clone();
     let label = Label { place: cx.place.clone(), names: None };
@@ -117,7 +118,8 @@ fn name_is_good(cx: &mut Cx<'_>, args: &Args<'_>, index: usize, kind: &str) -> b
     false
 }
 
-/// `server NAME ADDRESS OPTIONS` of a section that is no proxy: its name must have an address.
+/// Parses a `server` line outside a proxy, such as in a `ring` section. Its host name must resolve
+/// immediately.
 pub(crate) fn at_once(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
@@ -137,10 +139,10 @@ pub(crate) fn at_once(
     }
 }
 
-/// How messages about a server start.
+/// Prefix of diagnostics about a server: `[file:line] : 'server owner/name' :`.
 pub(crate) struct Label<'a> {
     pub(crate) place: Place,
-    /// The names of the owner and of the server, where it has one.
+    /// Names of the enclosing section and of the server; `None` for `default-server`.
     pub(crate) names: Option<(&'a str, &'a str)>,
 }
 
@@ -151,12 +153,12 @@ impl fmt::Display for Label<'_> {
     }
 }
 
-/// What a server belongs to.
+/// The section that contains a `server` line.
 struct Owner<'a> {
     name: &'a str,
-    /// What its servers start from.
+    /// Default options from which each server starts.
     template: &'a ServerLine,
-    /// The servers may be reached by datagrams.
+    /// Whether datagram addresses are allowed, as in `mode log`.
     datagrams: bool,
 }
 
@@ -223,7 +225,8 @@ fn server(
     Some(server)
 }
 
-/// Reads options from word `at` on; false, and an error, if one is wrong.
+/// Parses server options from word `at` to the end of the line. Returns false after reporting an
+/// error.
 pub(crate) fn options(
     cx: &mut Cx<'_>,
     args: &Args<'_>,
@@ -255,7 +258,7 @@ pub(crate) fn options(
             cx.alert_word(args, index, format!("{label} 'usesrc' only allowed after a 'source' statement.."));
             return false;
         }
-        // The option for TLVs has an argument in parentheses.
+        // `set-proxy-v2-tlv-fmt` has an argument in parentheses, which is not part of its name.
         let base = word.split('(').next().filter(|base| *base == set::TLV).unwrap_or(word);
         let Some(row) = INDEX.get(base) else {
             static NAMES: LazyLock<Words> = LazyLock::new(|| Words::sorted(INDEX.keys().copied()));
@@ -271,7 +274,7 @@ pub(crate) fn options(
         cx.uses(Class::Server, row.name);
         let value = args.get(index + 1);
         let parsed = match row.name {
-            // Without a format, the value is empty.
+            // A missing format yields an empty TLV value.
             set::TLV => set::tlv(cx, server, word, value),
             name => (row.parse)(cx, server, name, value),
         };
@@ -290,7 +293,8 @@ pub(crate) fn options(
     true
 }
 
-/// `source ADDRESS [usesrc WORDS] [interface NAME]`; gives the word after it.
+/// Parses `source ADDRESS [usesrc ADDRESS] [interface NAME]` and returns it with the index of the
+/// next word.
 fn source(cx: &Cx<'_>, args: &Args<'_>, at: usize) -> Result<(Source, usize), String> {
     if args.get(at + 1).is_empty() {
         return Err("'source' expects <addr>[:<port>[-<port>]], and optionally 'usesrc' <addr>, and 'interface' <name> as argument..".into());

@@ -1,10 +1,10 @@
-//! Options of `server` lines whose words are names of something else: `proto`, `ssl-min-ver`, `namespace`.
+//! Parsers for the `server` options `proto`, `ssl-min-ver`, `ssl-max-ver` and `namespace`.
 
 use super::set::kept;
 use crate::context::Cx;
 use crate::model::ServerLine;
 
-/// What a connection may speak from its first byte (manual 5.2 "proto").
+/// Multiplexer protocols accepted by `proto` (manual 5.2).
 const PROTOCOLS: [&str; 6] = ["fcgi", "h1", "h2", "none", "quic", "spop"];
 
 pub(crate) fn proto(
@@ -17,7 +17,7 @@ pub(crate) fn proto(
     kept(cx, server, name, value)
 }
 
-/// An error unless `value` is a protocol.
+/// Returns an error unless `value` is a known multiplexer protocol.
 pub(crate) fn known(name: &str, value: &str) -> Result<(), String> {
     match value {
         "" => Err(format!("'{name}' : missing value")),

@@ -1,4 +1,4 @@
-//! A function per typed option of a `server` line.
+//! Parsers for the options of `server` lines.
 
 use crate::context::Cx;
 use crate::expr::{self, Site};
@@ -7,12 +7,12 @@ use crate::model::{Address, HashKey, Host, InitState, Observe, OnError, ServerLi
 use crate::value::{self, TimeError};
 use std::time::Duration;
 
-/// Takes an option's name and the word after it.
+/// Parser of a `server` option; receives the option's name and the word that follows it.
 pub(crate) type Parse = fn(&mut Cx<'_>, &mut ServerLine, &'static str, &str) -> Result<(), String>;
 
 type Done = Result<(), String>;
 
-/// Keeps the option as written; the last one of a name counts.
+/// Stores an option unparsed in `ServerLine::others`, replacing any earlier occurrence.
 pub(crate) fn kept(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
     let row = crate::section::keywords::server::ROWS.iter().find(|row| row.name == name);
     let words = if row.is_some_and(|row| row.args > 0) {
@@ -23,7 +23,7 @@ pub(crate) fn kept(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, 
     } else {
         Vec::new()
     };
-    // `no-x` and `x` undo one another.
+    // An option and its `no-` form override each other.
     let base = |name: &'static str| name.strip_prefix("no-").unwrap_or(name);
     server.others.retain(|other| base(other.0) != base(name));
     server.others.push((name, words));
@@ -34,7 +34,7 @@ fn text(value: &str, name: &str, what: &str) -> Result<String, String> {
     if value.is_empty() { Err(format!("'{name}' expects {what} as argument.")) } else { Ok(value.into()) }
 }
 
-/// A time that may not be zero.
+/// Parses a time that must not be zero.
 fn delay(server: &ServerLine, value: &str, name: &str) -> Result<Option<Duration>, String> {
     match time(server, value, name)? {
         Duration::ZERO => Err(format!("invalid value 0 for argument '{name}' of server {}.", server.name)),
@@ -55,7 +55,7 @@ fn time(server: &ServerLine, value: &str, name: &str) -> Result<Duration, String
     }
 }
 
-/// A number as C reads it, bounded to what the field holds.
+/// Parses an integer leniently, like C's `atol`, and clamps it to the range of `u32`.
 fn number(value: &str) -> u32 {
     value::lenient_integer(value).clamp(0, i64::from(u32::MAX)) as u32
 }
@@ -93,7 +93,7 @@ pub(crate) fn addr(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static str,
     Ok(())
 }
 
-/// An address that checks go to.
+/// Parses the address of a health check or agent check.
 fn place(cx: &Cx<'_>, value: &str, name: &str) -> Result<Address, String> {
     let value = text(value, name, "<addr>")?;
     crate::section::proxy::check::address(cx, &value).map_err(|error| format!("'{name}' : {error}"))
@@ -237,7 +237,7 @@ pub(crate) fn socks4(cx: &mut Cx<'_>, server: &mut ServerLine, name: &'static st
 
 pub(crate) fn hash_key(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
     server.hash_key = match value {
-        // `id32` keeps all 32 bits of what `id` is hashed to, as keys here always do.
+        // `id32` keeps all 32 bits of the hashed ID, which lb also does for `id`.
         "id" | "id32" => HashKey::Id,
         "addr" => HashKey::Addr,
         "addr-port" => HashKey::AddrPort,
@@ -246,10 +246,10 @@ pub(crate) fn hash_key(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static s
     Ok(())
 }
 
-/// The option that has an argument in parentheses.
+/// Name of the only `server` option that takes an argument in parentheses.
 pub(crate) const TLV: &str = "set-proxy-v2-tlv-fmt";
 
-/// `set-proxy-v2-tlv-fmt(ID) FORMAT`.
+/// Parses `set-proxy-v2-tlv-fmt(ID) FORMAT`.
 pub(crate) fn tlv(cx: &mut Cx<'_>, server: &mut ServerLine, word: &str, value: &str) -> Done {
     let id = word.strip_prefix(TLV).and_then(|rest| rest.strip_prefix('(')?.strip_suffix(')'));
     let id = id.ok_or_else(|| format!("'{word}' : expects {TLV}(<TLV ID>)"))?;
@@ -261,14 +261,14 @@ pub(crate) fn tlv(cx: &mut Cx<'_>, server: &mut ServerLine, word: &str, value: &
     let kind = u8::try_from(number).map_err(|_| format!("'{word}' : the maximum allowed TLV ID is 255"))?;
     let format = expr::log_format(cx, value, Site::new(Stage::BackendRequest.bit()))
         .map_err(|error| format!("'{word}' : failed to parse '{value}' : {error}"))?;
-    // The last value of a type counts.
+    // The last value for a TLV type wins.
     server.tlvs.retain(|(known, _)| *known != kind);
     server.tlvs.push((kind, format));
     Ok(())
 }
 
 pub(crate) fn slowstart(_: &mut Cx<'_>, server: &mut ServerLine, name: &'static str, value: &str) -> Done {
-    // The unit here is the second in no case: a bare number is in milliseconds.
+    // A number without a unit is in milliseconds, not seconds.
     server.slowstart = Some(time(server, value, name)?).filter(|time| !time.is_zero());
     Ok(())
 }
@@ -437,7 +437,8 @@ pub(crate) fn proxy_v2_options(
     match value.split(',').find(|word| !known.contains(word)) {
         Some(word) => Err(format!("'{word}' : proxy v2 option not implemented.")),
         None => {
-            // Alone they ask for a header of version 1, as in HAProxy.
+            // As in HAProxy, `proxy-v2-options` without a `send-proxy*` option enables PROXY
+            // protocol version 1.
             server.send_proxy.get_or_insert(1);
             kept(cx, server, name, value)
         }

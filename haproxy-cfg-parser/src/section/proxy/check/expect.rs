@@ -1,11 +1,11 @@
-//! `http-check expect` and `tcp-check expect`.
+//! Parses `http-check expect` and `tcp-check expect` rules.
 
 use super::step::{hex, value};
 use super::{format, sample};
 use crate::context::{Args, Cx};
 use crate::model::{CheckAction, CheckExpect, CheckMatch, CheckPattern, CheckStep, CheckText};
 
-/// An expectation while its words are read.
+/// A partially parsed `expect` rule.
 #[derive(Default)]
 struct Draft {
     inverse: bool,
@@ -17,7 +17,7 @@ struct Draft {
     comment: Option<String>,
 }
 
-/// Parses the line; `http`: the rules of `http-check`.
+/// Parses an `expect` rule. `http` is true for `http-check` and false for `tcp-check`.
 pub(super) fn expect(cx: &mut Cx<'_>, args: &Args<'_>, http: bool) -> Result<CheckStep, String> {
     if args.get(2).is_empty() {
         return Err("expects at least a matching pattern as arguments".into());
@@ -112,7 +112,7 @@ pub(super) fn expect(cx: &mut Cx<'_>, args: &Args<'_>, http: bool) -> Result<Che
     Ok(CheckStep { action: CheckAction::Expect(Box::new(expect)), comment, place: cx.place.clone() })
 }
 
-/// A word of the line that may have others behind it.
+/// An option of an `expect` rule, with access to the arguments that follow it.
 struct Words<'a, 'b> {
     args: &'b Args<'a>,
     at: usize,
@@ -133,7 +133,7 @@ impl<'a> Words<'a, '_> {
             .ok_or_else(|| format!("'{}' only supports {expects} status (got '{text}').", self.word))
     }
 
-    /// A pattern and the index of the word after it.
+    /// Parses a pattern and returns it with the index of the next word.
     fn pattern(&self, cx: &mut Cx<'_>, http: bool) -> Result<(CheckPattern, usize), String> {
         let word = self.word;
         let text = || match self.args.get(self.at + 1) {
@@ -170,7 +170,7 @@ impl<'a> Words<'a, '_> {
         Ok((pattern, self.at + 2))
     }
 
-    /// `hdr name[-lf] [-m METHOD] PATTERN [value[-lf] [-m METHOD] PATTERN]`.
+    /// Parses `hdr name[-lf] [-m METHOD] PATTERN [value[-lf] [-m METHOD] PATTERN]`.
     fn header(&self, cx: &mut Cx<'_>) -> Result<(CheckPattern, usize), String> {
         let (args, word) = (self.args, self.word);
         let keyword = args.get(self.at + 1);
@@ -190,7 +190,7 @@ impl<'a> Words<'a, '_> {
         Ok((CheckPattern::Header { full: word == "fhdr", name, value }, next))
     }
 
-    /// `[-m METHOD] PATTERN` from word `at` on.
+    /// Parses `[-m METHOD] PATTERN`, starting at word `at`.
     fn matching(
         &self,
         cx: &mut Cx<'_>,
@@ -229,7 +229,7 @@ impl<'a> Words<'a, '_> {
     }
 }
 
-/// `200`, `200-399,404`.
+/// Parses a list of status codes and ranges, e.g. `200-399,404`.
 fn codes(text: &str) -> Result<Vec<(u16, u16)>, String> {
     let mut ranges = Vec::new();
     for part in text.split(',') {

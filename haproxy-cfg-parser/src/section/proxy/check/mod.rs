@@ -1,4 +1,4 @@
-//! `http-check` and `tcp-check` rules.
+//! Parses health check options and `http-check` and `tcp-check` rules.
 
 mod expect;
 mod request;
@@ -13,28 +13,29 @@ use crate::model::{self, CheckAction, CheckKind, CheckRequest, CheckStep, Expr, 
 use crate::section::draft::Draft;
 use crate::{Diagnostic, Severity};
 
-/// What a section says about scripted checks.
+/// Parser state for a section's `http-check` and `tcp-check` rules.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Checks {
-    /// `option httpchk` is on.
+    /// Whether `option httpchk` is in effect.
     pub(crate) http_enabled: bool,
-    /// `option tcp-check` is on.
+    /// Whether `option tcp-check` is in effect.
     pub(crate) tcp_enabled: bool,
-    /// The proxy has `http-check` rules.
+    /// Whether the section has `http-check` rules, including inherited ones.
     http_rules: bool,
-    /// The proxy has `tcp-check` rules.
+    /// Whether the section has `tcp-check` rules, including inherited ones.
     tcp_rules: bool,
-    /// Rules seen in this section, not in its defaults.
+    /// Whether the section itself, rather than its `defaults`, has declared `http-check` rules.
     own_http: bool,
     own_tcp: bool,
     own_option: bool,
 }
 
-/// Where the samples of checks are taken.
+/// Stage mask for sample expressions in health checks.
 pub(super) const SITE: u32 = Stage::Check.bit();
 
 impl Checks {
-    /// A section starts from its defaults: rules of its own replace theirs.
+    /// Marks all check settings as inherited, so that the section's own rules replace those from
+    /// `defaults`.
     pub(crate) fn inherit(&mut self) {
         self.own_http = false;
         self.own_tcp = false;
@@ -42,7 +43,7 @@ impl Checks {
     }
 }
 
-/// `http-check`.
+/// Parses an `http-check` line.
 pub(crate) fn http_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let checks = &mut draft.proxy.checks;
     match args.get(1) {
@@ -59,7 +60,8 @@ pub(crate) fn http_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
             }
             draft.checks.http_rules = true;
             let step = step(cx, args, &checks.http, true);
-            // Before the option the rules are not in use, and HAProxy lets any order pass.
+            // HAProxy does not check the order of rules that precede `option httpchk`, as they are
+            // not in use yet.
             let in_use = draft.checks.http_enabled;
             let ordered = |step: &CheckStep| if in_use { request_order(&checks.http, step) } else { Ok(()) };
             match step.and_then(|step| ordered(&step).map(|()| step)) {
@@ -70,7 +72,8 @@ pub(crate) fn http_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Adds a rule; the first request takes up the one of the option.
+/// Appends an `http-check` rule. The request of `option httpchk` is merged into the first `send`
+/// rule.
 fn add_http(checks: &mut model::Checks, mut step: CheckStep) {
     if let (CheckAction::Request(request), CheckKind::Http(of_option)) = (&mut step.action, &mut checks.kind)
         && let Some(mut first) = of_option.take()
@@ -81,7 +84,7 @@ fn add_http(checks: &mut model::Checks, mut step: CheckStep) {
     checks.http.push(step);
 }
 
-/// `tcp-check`.
+/// Parses a `tcp-check` line.
 pub(crate) fn tcp_check(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     if !std::mem::replace(&mut draft.checks.own_tcp, true) {
         draft.proxy.checks.tcp.clear();
@@ -110,7 +113,7 @@ fn step(cx: &mut Cx<'_>, args: &Args<'_>, before: &[CheckStep], http: bool) -> R
     }
 }
 
-/// In HTTP checks a request follows a connection, an expectation a request, a connection an expectation.
+/// Checks that `http-check` rules follow the order `connect`, `send`, `expect`.
 fn request_order(before: &[CheckStep], step: &CheckStep) -> Result<(), String> {
     let is_turn =
         |step: &&CheckStep| !matches!(step.action, CheckAction::Comment(_) | CheckAction::Variable(_));
@@ -126,13 +129,13 @@ fn request_order(before: &[CheckStep], step: &CheckStep) -> Result<(), String> {
     Err(format!("unable to add http-check {what} rule at step {number} (missing {missing} rule)."))
 }
 
-/// A log format of a check.
+/// Parses a log format in a health check rule.
 fn format(cx: &mut Cx<'_>, text: &str) -> Result<LogFormat, String> {
     expr::log_format(cx, text, expr::Site::new(SITE))
         .map_err(|error| format!("'{text}' invalid log-format string ({error}).\n"))
 }
 
-/// An expression of a check.
+/// Parses a sample expression in a health check rule.
 fn sample(cx: &mut Cx<'_>, text: &str, what: &str) -> Result<Expr, String> {
     let typed = expr::sample(cx, text)
         .map_err(|error| format!("error detected while parsing {what} : {}", error.into_text()))?;
@@ -145,11 +148,11 @@ fn sample(cx: &mut Cx<'_>, text: &str, what: &str) -> Result<Expr, String> {
     Ok(typed.expr)
 }
 
-/// `option httpchk ...`: an error says why it is wrong.
+/// Parses `option httpchk` and its arguments.
 pub(crate) fn httpchk(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     match request::of_option(cx, args) {
         Ok(request) => {
-            // The option in a section of its own starts from no rules of its defaults.
+            // Setting the option discards any rules inherited from `defaults`.
             if !draft.checks.own_http {
                 draft.proxy.checks.http.clear();
             }
@@ -162,7 +165,8 @@ pub(crate) fn httpchk(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Behind rules, the option's request goes into theirs.
+/// Stores the request of `option httpchk`, merging it into the first `send` rule if one precedes
+/// the option.
 fn set_request(checks: &mut model::Checks, request: CheckRequest) {
     let first = checks.http.iter_mut().find(|step| {
         !matches!(step.action, CheckAction::Comment(_) | CheckAction::Variable(_) | CheckAction::Connect(_))
@@ -176,7 +180,7 @@ fn set_request(checks: &mut model::Checks, request: CheckRequest) {
     });
 }
 
-/// `option tcp-check`.
+/// Enables `option tcp-check`.
 pub(crate) fn tcp(draft: &mut Draft) {
     if !draft.checks.own_tcp {
         draft.proxy.checks.tcp.clear();
@@ -186,7 +190,7 @@ pub(crate) fn tcp(draft: &mut Draft) {
     draft.proxy.checks.kind = CheckKind::Tcp;
 }
 
-/// The other kinds: `option smtpchk` and the like.
+/// Parses the protocol-specific check options, such as `option smtpchk`.
 pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let (first, second) = (args.get(2), args.get(3));
     let name = args.get(1);
@@ -243,7 +247,7 @@ pub(crate) fn kind(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.checks.kind = kind;
 }
 
-/// `external-check command|path`.
+/// Parses `external-check command|path`.
 pub(crate) fn external(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let text = args.get(2);
     if text.is_empty() {
@@ -255,7 +259,8 @@ pub(crate) fn external(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     }
 }
 
-/// Warns about rules that no option turns on, and about a log option of the wrong mode.
+/// Warns about check rules that no option enables, and about an HTTP log option in a non-HTTP
+/// proxy.
 pub(crate) fn end(cx: &mut Cx<'_>, draft: &Draft) {
     let title = draft.title();
     let checks = &draft.checks;

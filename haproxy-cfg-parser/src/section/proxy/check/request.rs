@@ -1,4 +1,4 @@
-//! `http-check send` and the request that `option httpchk` gives.
+//! Parses health check requests from `http-check send` and `option httpchk`.
 
 use super::format;
 use super::step::value;
@@ -39,7 +39,8 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
     Ok(CheckStep { action: CheckAction::Request(Box::new(request)), comment, place: cx.place.clone() })
 }
 
-/// Adds a header; what frames the body is the engine's to write.
+/// Adds a header to the request. `Content-Length` and `Transfer-Encoding` are dropped, because the
+/// engine generates them.
 fn header(cx: &mut Cx<'_>, request: &mut CheckRequest, name: &str, text: &str) -> Result<(), String> {
     let host = |name: &str| name.eq_ignore_ascii_case("host");
     if host(name)
@@ -54,7 +55,8 @@ fn header(cx: &mut Cx<'_>, request: &mut CheckRequest, name: &str, text: &str) -
     Ok(())
 }
 
-/// `option httpchk [METHOD] URI [VERSION]`, with headers and a body hidden behind the version.
+/// Parses `option httpchk [METHOD] URI [VERSION]`, including legacy headers and a body appended to
+/// the version.
 pub(super) fn of_option(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckRequest, String> {
     let mut request = CheckRequest::default();
     let (first, second) = (args.get(2), args.get(3));

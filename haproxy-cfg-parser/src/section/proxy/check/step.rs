@@ -1,4 +1,4 @@
-//! `connect`, `send`, `comment` and variables of scripted checks.
+//! Parses the `connect`, `send`, `comment` and variable rules of health checks.
 
 use super::{SITE, format};
 use crate::context::{Args, Cx};
@@ -7,7 +7,7 @@ use crate::model::{Action, Address, CheckAction, CheckConnect, CheckStep};
 use crate::rule::{self, Reader};
 use crate::value;
 
-/// The word after the one at `at`, or the error that names it.
+/// Returns the argument of the option at word `at`, or an error if it is missing.
 pub(super) fn value<'a>(args: &Args<'a>, at: usize, what: &str) -> Result<&'a str, String> {
     match args.get(at + 1) {
         "" => Err(format!("'{}' expects {what} as argument", args.get(at))),
@@ -66,7 +66,7 @@ pub(super) fn connect(cx: &mut Cx<'_>, args: &Args<'_>, before: &[CheckStep]) ->
     Ok(CheckStep { action: CheckAction::Connect(Box::new(connect)), comment, place: cx.place.clone() })
 }
 
-/// An address that checks may go to.
+/// Parses the destination address of a health check.
 pub(crate) fn address(cx: &Cx<'_>, text: &str) -> Result<Address, String> {
     value::address(text, &cx.env).map_err(|error| error.to_string())
 }
@@ -110,7 +110,7 @@ pub(super) fn send(cx: &mut Cx<'_>, args: &Args<'_>) -> Result<CheckStep, String
     Ok(CheckStep { action, comment, place: cx.place.clone() })
 }
 
-/// Bytes from hexadecimal digits.
+/// Decodes a hexadecimal string.
 pub(super) fn hex(text: &str) -> Result<Vec<u8>, &'static str> {
     if !text.len().is_multiple_of(2) {
         return Err("an even number of hex digit is expected");
@@ -123,7 +123,7 @@ pub(super) fn hex(text: &str) -> Result<Vec<u8>, &'static str> {
         .ok_or("an hex digit is expected")
 }
 
-/// `set-var(NAME) EXPR`, `set-var-fmt(NAME) FORMAT`, `unset-var(NAME)`.
+/// Parses `set-var(NAME) EXPR`, `set-var-fmt(NAME) FORMAT` or `unset-var(NAME)`.
 pub(super) fn variable(cx: &mut Cx<'_>, args: &Args<'_>, name: &'static str) -> Result<CheckStep, String> {
     let word = args.get(1);
     let paren = word.split_once('(').and_then(|(_, rest)| rest.strip_suffix(')'));

@@ -1,4 +1,4 @@
-//! `otel-instrumentation`: what holds for the whole filter.
+//! Parses the `otel-instrumentation` section, which holds the filter-wide settings.
 
 use super::{File, named, unknown, why};
 use crate::context::{Args, Cx};
@@ -10,11 +10,11 @@ use crate::section::proxy::acl;
 const KEYWORDS: &[&str] =
     &["acl", "config", "debug-level", "groups", "log", "no", "option", "rate-limit", "scopes"];
 
-/// The section, while it is read.
+/// An `otel-instrumentation` section that is still being parsed.
 pub(super) struct Instrumentation {
     place: Place,
     setup: Option<OtelSetup>,
-    /// The `config` line is there, whatever its file is.
+    /// Whether a `config` line is present, even if its file could not be read.
     has_config: bool,
     logs: Vec<LogTarget>,
     disabled: bool,

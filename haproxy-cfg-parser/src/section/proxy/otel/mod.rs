@@ -1,4 +1,5 @@
-//! `filter opentelemetry`, and the file that it names: `[ID]` begins what is for the filter of that id, in sections of its own.
+//! Parses `filter opentelemetry` and its configuration file, in which an `[ID]` heading introduces
+//! the sections for the filter with that ID.
 
 mod instrumentation;
 mod scope;
@@ -15,12 +16,12 @@ use instrumentation::Instrumentation;
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The id of a filter that is given none.
+/// ID of a filter that has no `id` option.
 const DEFAULT_ID: &str = "otel-filter";
-/// Longest name of anything in the file.
+/// Maximum length of a name in the filter's configuration file.
 const LONGEST: usize = 64;
 
-/// `filter opentelemetry [id ID] config FILE`.
+/// Parses `filter opentelemetry [id ID] config FILE`.
 pub(crate) fn filter(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let Some([id, config]) = pairs(cx, args, ["id", "config"]) else { return };
     let Some((at, path)) = config else {
@@ -49,41 +50,41 @@ pub(crate) fn filter(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     draft.proxy.otel.extend(file.finish(cx, args, path, errors));
 }
 
-/// The system's words for an error, without their number.
+/// Returns the message of an I/O error without the `(os error N)` suffix.
 pub(super) fn why(error: &std::io::Error) -> String {
     let text = error.to_string();
     text.split(" (os error").next().unwrap_or_default().to_owned()
 }
 
-/// The section that lines belong to.
+/// Kind of the section being parsed in the filter's configuration file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Part {
-    /// None, or one whose first line was wrong.
+    /// Outside any section, or in a section whose header was invalid.
     None,
     Instrumentation,
     Group,
     Scope,
 }
 
-/// A group whose scopes are not looked up yet.
+/// An `otel-group` section whose scope names are not resolved yet.
 struct Group {
     name: String,
     place: Place,
     scopes: Vec<(String, Place)>,
 }
 
-/// What of a file is for one filter.
+/// Parser state for the part of the configuration file that applies to one filter.
 struct File<'a> {
     id: &'a str,
-    /// The lines that follow are for the filter.
+    /// Whether the current lines apply to this filter.
     is_meant: bool,
     part: Part,
     instrumentation: Option<Instrumentation>,
     groups: Vec<Group>,
     scopes: Vec<OtelScope>,
-    /// ACLs of the proxy and of the instrumentation.
+    /// ACLs declared by the proxy and by the instrumentation.
     acls: Acls,
-    /// ACLs that the present scope sees.
+    /// ACLs visible in the current scope.
     own_acls: Acls,
     others: Vec<(crate::model::OtelOther, Place)>,
 }
@@ -106,7 +107,8 @@ impl<'a> File<'a> {
     fn read(&mut self, cx: &mut Cx<'_>, path: &str, bytes: &[u8]) {
         let file: Arc<str> = path.into();
         let lines = Document::new(bytes).lines;
-        // What stands before the first `[ID]` is for a filter that has no part of its own.
+        // Lines before the first `[ID]` heading apply only if the file has no heading for this
+        // filter.
         self.is_meant = !lines.iter().any(|line| heading(&raw::text(line.body)) == Some(self.id));
         for (number, line) in (1..).zip(lines) {
             cx.place = Place { file: Arc::clone(&file), line: number };
@@ -163,7 +165,8 @@ impl<'a> File<'a> {
         }
     }
 
-    /// The name of the section that begins. None, and the lines of the section are passed over: the name is wrong.
+    /// Validates a section header and returns the name. If it is invalid, reports an error, leaves
+    /// the section unopened and returns `None`.
     fn name(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) -> Option<String> {
         let (kind, name) = (args.get(0), args.get(1));
         let is_known = match self.part {
@@ -196,7 +199,8 @@ impl<'a> File<'a> {
         }
     }
 
-    /// Joins the parts. None: something is wrong with them, which is told. `errors`: how many there were before.
+    /// Resolves scope and group references and builds the filter. Returns `None` after reporting an
+    /// error. `errors` is the error count from before the file was parsed.
     fn finish(self, cx: &mut Cx<'_>, args: &Args<'_>, path: &str, errors: usize) -> Option<Otel> {
         let Some(instrumentation) = self.instrumentation else {
             let text =
@@ -255,16 +259,16 @@ impl<'a> File<'a> {
     }
 }
 
-/// The id of `[ID]`.
+/// Returns the ID if the line is an `[ID]` heading.
 fn heading(text: &str) -> Option<&str> {
     let inner = text.trim().strip_prefix('[')?;
-    // What follows may be a comment.
+    // Only a comment may follow the heading.
     let (id, rest) = inner.split_once(']')?;
     let rest = rest.trim_start();
     (rest.is_empty() || rest.starts_with('#')).then_some(id.trim())
 }
 
-/// Adds the names of a line.
+/// Appends the line's arguments to `names`, reporting duplicates.
 fn named(cx: &mut Cx<'_>, args: &Args<'_>, names: &mut Vec<(String, Place)>) {
     if args.get(1).is_empty() {
         return cx.wrong(args, 0, format!("'{}' expects names.", args.get(0)));
@@ -285,7 +289,7 @@ fn unknown(cx: &mut Cx<'_>, args: &Args<'_>, section: &str, known: &[&'static st
     }
 }
 
-/// Tells of an error at another line.
+/// Reports an error at `place` instead of the current line.
 fn at(cx: &mut Cx<'_>, place: &Place, text: impl Fn(&str) -> String) {
     let home = std::mem::replace(&mut cx.place, place.clone());
     let text = text(&cx.here());

@@ -1,4 +1,4 @@
-//! `otel-scope`: spans that begin, are told something, and end.
+//! Parses `otel-scope` sections, which start, annotate and finish spans.
 
 use super::{File, LONGEST, at, unknown};
 use crate::context::{Args, Cx};
@@ -25,7 +25,8 @@ const KEYWORDS: &[&str] = &[
     "status",
 ];
 
-/// Conditions and samples may ask for everything; what is not there at an event gives nothing.
+/// Stages used to validate scope conditions, chosen so that any fetch is allowed. A fetch that is
+/// unavailable at the event returns no sample.
 const ANYWHERE: &[Stage] =
     &[Stage::Log, Stage::FrontendRequest, Stage::BackendRequest, Stage::BackendResponse];
 
@@ -43,7 +44,8 @@ pub(super) fn blank(name: String, place: Place) -> OtelScope {
     }
 }
 
-/// Checks a scope that is to be run by its event.
+/// Checks that an event-triggered scope has an `otel-event` that is compatible with its other
+/// settings.
 pub(super) fn check(cx: &mut Cx<'_>, scope: &OtelScope) {
     let name = &scope.name;
     let Some(event) = scope.event else {
@@ -111,7 +113,7 @@ impl File<'_> {
         }
     }
 
-    /// `otel-event NAME [if|unless CONDITION]`.
+    /// Parses `otel-event NAME [if|unless CONDITION]`.
     fn event(&mut self, cx: &mut Cx<'_>, args: &Args<'_>) {
         let Some(scope) = self.scopes.last_mut() else { return };
         let name = args.get(1);
@@ -142,7 +144,7 @@ impl File<'_> {
     }
 }
 
-/// `span NAME [root] [parent REF] [link REF]`.
+/// Parses `span NAME [root] [parent REF] [link REF]`.
 fn span(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<OtelSpan> {
     let name = args.get(1);
     if name.is_empty() {
@@ -178,7 +180,8 @@ fn span(cx: &mut Cx<'_>, args: &Args<'_>) -> Option<OtelSpan> {
     Some(span)
 }
 
-/// The prefix of `inject` and `extract`; none: the line is wrong, or asks for variables alone.
+/// Parses an `inject` or `extract` line and returns its header prefix. Returns `None` if the prefix
+/// is missing or invalid.
 fn prefix(cx: &mut Cx<'_>, args: &Args<'_>, others: &mut Vec<(OtelOther, Place)>) -> Option<String> {
     let (word, name) = (args.get(0), args.get(1));
     if name.is_empty() {
@@ -200,7 +203,8 @@ fn prefix(cx: &mut Cx<'_>, args: &Args<'_>, others: &mut Vec<(OtelOther, Place)>
     Some(name.to_owned())
 }
 
-/// A line below `span`. An error: what is wrong, and with which word.
+/// Parses a `link`, `event`, `status`, `attribute` or `baggage` line of a span. An error holds the
+/// index of the invalid word and a message.
 fn detail(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Result<(), (usize, String)> {
     let missing = |count: usize, text: &str| match (1..=count).find(|index| args.get(*index).is_empty()) {
         Some(_) => Err((0, text.to_owned())),
@@ -244,7 +248,8 @@ fn detail(cx: &mut Cx<'_>, args: &Args<'_>, span: &mut OtelSpan) -> Result<(), (
     Ok(())
 }
 
-/// The words from `from` on: expressions, or one text with `%[...]`.
+/// Parses the words from index `from` as sample expressions, or as one log format if they contain
+/// `%[`.
 fn value(cx: &mut Cx<'_>, args: &Args<'_>, from: usize) -> Result<OtelValue, (usize, String)> {
     let words = args.rest(from);
     if words.iter().any(|word| word.contains("%[")) {

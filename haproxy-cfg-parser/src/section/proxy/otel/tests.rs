@@ -1,4 +1,4 @@
-//! Files of `filter opentelemetry`, from their text to what is read of them, and to what is wrong.
+//! Tests for parsing and validating the configuration file of `filter opentelemetry`.
 #![allow(clippy::unwrap_used)]
 
 use crate::model::{Otel, OtelEvent, OtelOther, OtelStatus, OtelValue};
@@ -6,7 +6,7 @@ use crate::{Severity, Source, SystemWorld, World, parse};
 use std::io;
 use std::path::Path;
 
-/// A folder with one file of the filter, and one of its setup.
+/// Mock file system that contains `otel.cfg` with the given content, and a fixed `otel.yml`.
 struct Folder<'a>(&'a str);
 
 impl World for Folder<'_> {
@@ -34,7 +34,8 @@ impl World for Folder<'_> {
     }
 }
 
-/// What a filter with this file is, and what is wrong; places without what stands before them.
+/// Parses a proxy that contains `line`, with `file` as `otel.cfg`. Returns the filters, and the
+/// warnings and errors without their `config : parsing` prefix.
 fn read(line: &str, file: &str) -> (Vec<Otel>, Vec<String>) {
     let text = format!(
         "listen l\n mode http\n bind :80\n acl of_proxy path /\n {line}\n timeout client 1s\n timeout server 1s\n timeout connect 1s\n"
@@ -191,7 +192,7 @@ fn a_filter_needs_its_file_and_its_part_of_it() {
 }
 
 proptest::proptest! {
-    /// Lines of the file's own words in any order.
+    /// Random sequences of the file's keywords must not cause a panic.
     #[test]
     fn no_file_is_too_odd_to_be_judged(
         words in proptest::collection::vec(

@@ -1,4 +1,5 @@
-//! Keywords that HAProxy has removed, read as their modern lines with a warning that shows them.
+//! Translates keywords that HAProxy has removed into their modern equivalents, with a warning that
+//! shows the replacement.
 
 mod rewrite;
 
@@ -10,7 +11,7 @@ use crate::section::bind;
 use crate::section::draft::Draft;
 use rewrite::Rewrite;
 
-/// Reads a removed keyword; false if it is none.
+/// Handles a line with a removed keyword. Returns false if the keyword is not a removed one.
 pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     let word = args.get(0);
     match word {
@@ -69,7 +70,8 @@ pub(super) fn line(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool 
     true
 }
 
-/// `contimeout TIME`, also as `timeout contimeout TIME`: the old name is word number `at`. False if it is another name.
+/// Translates `contimeout`, `clitimeout` or `srvtimeout` at word `at`, which may follow `timeout`.
+/// Returns false for any other word.
 fn old_timeout(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize) -> bool {
     let word = args.get(at);
     let (name, parse): (_, fn(&mut Cx<'_>, &mut Draft, &Args<'_>)) = match word {
@@ -86,7 +88,8 @@ fn old_timeout(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize) -
     true
 }
 
-/// `reqadd "Name: value" [CONDITION]`: exact if there is a colon.
+/// Translates `reqadd "Name: value" [CONDITION]` and `rspadd` to `add-header`. The argument must
+/// contain a colon.
 fn add_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
     let ruleset = ruleset(word);
@@ -98,7 +101,8 @@ fn add_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     rule_instead(cx, draft, args, 2, &[ruleset, "add-header", name.trim(), &value]);
 }
 
-/// `reqdel ^Name:.*`: exact if the expression is a header's name and nothing of its value.
+/// Translates `reqdel ^Name:.*` and its variants to `del-header`. The regex must match only on the
+/// header's name.
 fn delete_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     let word = args.get(0);
     let ruleset = ruleset(word);
@@ -115,7 +119,8 @@ fn delete_header(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) {
     rule_instead(cx, draft, args, 2, &[ruleset, "del-header", name]);
 }
 
-/// `reqrep REGEX REPLACEMENT [CONDITION]`; false where no action does exactly the same.
+/// Translates `reqrep REGEX REPLACEMENT [CONDITION]` and its variants. Returns false if no action
+/// is exactly equivalent.
 fn replace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     let (word, ruleset) = (args.get(0), ruleset(args.get(0)));
     let insensitive = matches!(word, "reqirep" | "rspirep");
@@ -132,12 +137,12 @@ fn replace(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>) -> bool {
     true
 }
 
-/// The rules that stand for a `req...` or `rsp...` line today.
+/// Returns the rule set that replaces a `req*` or `rsp*` keyword.
 fn ruleset(word: &str) -> &'static str {
     if word.starts_with("rsp") { "http-response" } else { "http-request" }
 }
 
-/// Reads a rule in place of a line's first `count` words, with a warning that shows it.
+/// Parses the line with its first `count` words replaced by `rule`, and warns with the replacement.
 fn rule_instead(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count: usize, rule: &[&str]) {
     let text = format!("the '{}' directive is not supported anymore since HAProxy 2.1", args.get(0));
     cx.outdated(args, count, text, &line_of(rule.iter().copied()));
@@ -149,7 +154,7 @@ fn rule_instead(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, count: usiz
     reread(cx, draft, &words, parse);
 }
 
-/// Reads other words as if they stood in the line.
+/// Parses synthesised `words` in place of the current line.
 fn reread(cx: &mut Cx<'_>, draft: &mut Draft, words: &[&str], parse: fn(&mut Cx<'_>, &mut Draft, &Args<'_>)) {
     let words: Vec<Word<'_>> = words
         .iter()
@@ -159,7 +164,8 @@ fn reread(cx: &mut Cx<'_>, draft: &mut Draft, words: &[&str], parse: fn(&mut Cx<
     reread_words(cx, draft, &words, parse);
 }
 
-/// Reads a line again, with words that stand in it.
+/// Records the keyword of a translated line and calls `parse` on its words, keeping their source
+/// spans.
 fn reread_words(
     cx: &mut Cx<'_>,
     draft: &mut Draft,
@@ -173,7 +179,7 @@ fn reread_words(
     parse(cx, draft, &args);
 }
 
-/// Reads a removed option; false if it is none.
+/// Handles a removed `option`. Returns false if the option is not a removed one.
 pub(super) fn option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, on: bool) -> bool {
     let name = args.get(1);
     match name {
@@ -201,14 +207,15 @@ pub(super) fn option(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, on: bo
     true
 }
 
-/// `option httpchk METHOD URI VERSION\r\nHost:...`: the header in the version has a line of its own today.
+/// Warns about headers appended to the version in `option httpchk METHOD URI VERSION\r\nHost:...`,
+/// which `http-check send` replaces.
 pub(super) fn httpchk_version(cx: &mut Cx<'_>, args: &Args<'_>) {
     if args.get(4).contains(['\r', '\n']) {
         cx.warn(args, 4, "'option httpchk' : hiding headers or body at the end of the version string is deprecated. Please, consider to use 'http-check send' directive instead.");
     }
 }
 
-/// `listen NAME ADDR:PORT OPTIONS`: the address has a `bind` line of its own today.
+/// Translates the obsolete header `listen NAME ADDR:PORT OPTIONS` into a separate `bind` line.
 pub(crate) fn address_on_section(cx: &mut Cx<'_>, draft: &mut Draft, args: &Args<'_>, at: usize) {
     let section = args.get(0);
     let listens = |part| match crate::value::address(part, &cx.env) {

@@ -1,21 +1,23 @@
-//! `reqrep` and relatives: a regular expression over a whole header line, as today's actions.
+//! Translates `reqrep` and related keywords, whose regex matches a whole header line or request
+//! line, into modern actions.
 
-/// What a rewriting line does, in today's words.
+/// Modern action that is equivalent to a `reqrep` or `rsprep` line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Rewrite {
-    /// `replace-header NAME REGEX FORMAT`.
+    /// A `replace-header NAME REGEX FORMAT` action.
     Header { name: String, regex: String, value: String },
-    /// `replace-uri REGEX FORMAT`.
+    /// A `replace-uri REGEX FORMAT` action.
     Uri { regex: String, value: String },
 }
 
-/// Translates a rewriting of whole lines; none where no action does exactly the same.
+/// Translates a whole-line regex and its replacement. Returns `None` if no action is exactly
+/// equivalent.
 pub(super) fn translate(regex: &str, replacement: &str) -> Option<Rewrite> {
     let body = regex.strip_prefix('^')?;
     uri(body, replacement).or_else(|| header(body, replacement))
 }
 
-/// `^([^ ]*) /old/(.*)` to `\1 /new/\2`: the request line.
+/// Translates a rewrite of the request line, such as `^([^ ]*) /old/(.*)` to `\1 /new/\2`.
 fn uri(body: &str, replacement: &str) -> Option<Rewrite> {
     let rest = ["([^ ]*) ", "([^ :]*) ", "([^ ]+) ", "([^ :]+) "]
         .iter()
@@ -24,9 +26,9 @@ fn uri(body: &str, replacement: &str) -> Option<Rewrite> {
     let last = groups(rest);
     let end = rest.strip_suffix('$').unwrap_or(rest);
     let (target, value) = match end.strip_suffix(" (.*)") {
-        // The version has a group of its own.
+        // The HTTP version is captured by its own group.
         Some(target) => (format!("{target}$"), value.strip_suffix(&format!(" \\{last}"))?.to_owned()),
-        // The last group goes to the end, over the version too.
+        // The last group extends to the end of the line, including the HTTP version.
         None if end.ends_with("(.*)") && value.ends_with(&format!("\\{last}")) => (end.to_owned(), value),
         None => return None,
     };
@@ -35,7 +37,8 @@ fn uri(body: &str, replacement: &str) -> Option<Rewrite> {
     plain.then(|| Rewrite::Uri { regex: format!("^{target}"), value: value.replace('%', "%%") })
 }
 
-/// `^Name: (.*)` to `Name: x\1`, also with the name in a group.
+/// Translates a rewrite of a header line, such as `^Name: (.*)` to `Name: x\1`. The name may be
+/// inside a capture group.
 fn header(body: &str, replacement: &str) -> Option<Rewrite> {
     let (grouped, inside) = match body.strip_prefix('(') {
         Some(inside) => (true, inside),
@@ -50,7 +53,7 @@ fn header(body: &str, replacement: &str) -> Option<Rewrite> {
         first.eq_ignore_ascii_case(name).then(|| rest.to_owned())
     };
     let (regex, value) = if grouped && rest.starts_with(')') {
-        // The group is the name alone: the others move down by one.
+        // The first group holds only the header name and is dropped, so renumber the other groups.
         let rest = rest.get(1..)?;
         let value = match replacement.strip_prefix("\\1") {
             Some(value) => value.to_owned(),
@@ -67,7 +70,8 @@ fn header(body: &str, replacement: &str) -> Option<Rewrite> {
     (!value.is_empty()).then(|| Rewrite::Header { name: name.into(), regex, value })
 }
 
-/// The part of a line's expression that sees the value: the blank after the colon is not in it.
+/// Returns the part of a header-line regex that matches the value, without the space after the
+/// colon.
 fn of_value(rest: &str) -> Option<&str> {
     match rest {
         "" => Some(".*"),
@@ -78,7 +82,7 @@ fn of_value(rest: &str) -> Option<&str> {
     }
 }
 
-/// References to groups, each less by one; none if the first is named again.
+/// Decrements each back-reference in `text`. Returns `None` if `text` refers to group 1.
 fn shift(text: &str) -> Option<String> {
     let mut out = String::with_capacity(text.len());
     let mut chars = text.chars();
@@ -95,7 +99,7 @@ fn shift(text: &str) -> Option<String> {
     Some(out)
 }
 
-/// How many groups an expression has.
+/// Counts the capture groups in a regex.
 fn groups(regex: &str) -> usize {
     regex.matches('(').count() - regex.matches("\\(").count() - regex.matches("(?").count()
 }
