@@ -1,35 +1,36 @@
-//! What is wrong with a configuration, as values.
+//! Errors, warnings and notices about a configuration.
 
 use crate::source::Place;
 
-/// How bad a [`Diagnostic`] is.
+/// Severity of a [`Diagnostic`], in ascending order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Severity {
     /// `[DIAG]`: shown with `-dD` only.
     Diag,
-    /// `[NOTICE]`: information.
+    /// `[NOTICE]`: informational only.
     Notice,
-    /// `[WARNING]`: the file is accepted; fatal under `-dW`.
+    /// `[WARNING]`: the configuration is accepted, unless `-dW` makes warnings fatal.
     Warning,
-    /// `[ALERT]`: the file is refused.
+    /// `[ALERT]`: the configuration is rejected.
     Alert,
 }
 
-/// Prefix of findings made while the files are read. Findings made afterwards have none.
+/// Prefix of diagnostics reported while the files are parsed. Diagnostics from the later
+/// whole-configuration checks have no prefix.
 pub(crate) const READING: &str = "config : ";
 
-/// A finding about a configuration.
+/// An error, warning or notice about a configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// How bad it is.
+    /// Severity, which determines whether the configuration is rejected.
     pub severity: Severity,
-    /// File and line, where it has one.
+    /// File and line that the diagnostic refers to, if any.
     pub place: Option<Place>,
-    /// Byte range of the offending word within the line, where it is one word.
+    /// Byte range of the offending word within the line, if the diagnostic concerns a single word.
     pub span: Option<(u32, u32)>,
-    /// HAProxy's wording, complete: with `config : ` where it was found while the files were read, and with its
-    /// own `parsing [file:line] : ` style of naming the place.
+    /// Complete message in HAProxy's wording. Includes the `config : ` prefix if reported during
+    /// parsing, and HAProxy's `parsing [file:line] : ` location.
     pub message: String,
-    /// What to write instead, in our own words; only the caret renderer shows it.
+    /// Suggested fix, which HAProxy does not print. Only the caret renderer shows it.
     pub help: Option<String>,
 }

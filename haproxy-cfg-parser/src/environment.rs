@@ -1,4 +1,5 @@
-//! The environment as a value: `setenv` and its relatives change what later lines see.
+//! The parser's copy of the environment, which `setenv` and related directives modify for
+//! subsequent lines.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,7 @@ impl Environment {
         self.0.insert(name.into(), value.into());
     }
 
-    /// Sets it unless it is already set.
+    /// Sets the variable unless it is already set (`presetenv`).
     pub(crate) fn preset(&mut self, name: &str, value: &str) {
         self.0.entry(name.into()).or_insert_with(|| value.into());
     }
@@ -38,7 +39,7 @@ impl Environment {
         self.0.remove(name);
     }
 
-    /// Keeps only the named ones.
+    /// Removes all variables except those in `names` (`resetenv`).
     pub(crate) fn keep(&mut self, names: &[&str]) {
         self.0.retain(|name, _| names.contains(&name.as_str()));
     }

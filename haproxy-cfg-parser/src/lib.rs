@@ -1,7 +1,7 @@
-//! Reads HAProxy's configuration language into a typed [`Config`] and a list of [`Diagnostic`]s.
+//! Parses HAProxy's configuration language into a typed [`Config`] and a list of [`Diagnostic`]s.
 //!
-//! The crate is pure: files, environment and feature answers come through the [`World`] trait, so that
-//! a configuration can be checked anywhere. Parsing never stops at the first error.
+//! Files, environment variables and build features are accessed only through the [`World`] trait,
+//! so a configuration can be checked on any machine. Parsing continues after an error.
 //!
 //! ```
 //! use haproxy_cfg_parser::{Severity, Source, SystemWorld, parse};

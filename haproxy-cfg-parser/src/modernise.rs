@@ -1,4 +1,5 @@
-//! Files in today's keywords: lines with removed ones are rewritten, all others stay as they are.
+//! Migration of old configurations: rewrites lines that use removed keywords and leaves all other
+//! lines unchanged.
 
 use crate::context::Edit;
 use crate::lex::Document;
@@ -7,8 +8,10 @@ use crate::parse::parse_with_edits;
 use crate::{Diagnostic, Source, World};
 use std::collections::HashMap;
 
-/// Rewrites removed keywords wherever the translation is exact. Gives the sources, and what is wrong with the old ones:
-/// a warning shows each new line, an error each line that has no exact translation.
+/// Rewrites removed keywords that have an exact modern equivalent.
+///
+/// Returns the rewritten sources and the diagnostics for the original ones: a warning shows each
+/// replacement line, and an error marks each line that has no exact equivalent.
 pub fn modernise(sources: &[Source], world: &dyn World) -> (Vec<Source>, Vec<Diagnostic>) {
     let (diagnostics, edits) = parse_with_edits(sources, world);
     let mut of_line: HashMap<&Place, Vec<&Edit>> = HashMap::new();
@@ -23,7 +26,8 @@ pub fn modernise(sources: &[Source], world: &dyn World) -> (Vec<Source>, Vec<Dia
     (written, diagnostics)
 }
 
-/// Sources with each line's bytes written by `write`, endings as they are.
+/// Returns copies of `sources` in which each line is replaced by the output of `write`. Line
+/// endings are preserved.
 pub(crate) fn rewrite(sources: &[Source], write: impl Fn(&Place, &[u8], &mut Vec<u8>)) -> Vec<Source> {
     let one = |source: &Source| {
         let mut bytes = Vec::with_capacity(source.bytes.len());
@@ -37,7 +41,7 @@ pub(crate) fn rewrite(sources: &[Source], write: impl Fn(&Place, &[u8], &mut Vec
     sources.iter().map(one).collect()
 }
 
-/// Writes a line with its edits, which are in order and apart.
+/// Writes `line` to `out` with `edits` applied. The edits must be sorted and must not overlap.
 fn apply(edits: &[&Edit], line: &[u8], out: &mut Vec<u8>) {
     let indent = line.iter().take_while(|byte| byte.is_ascii_whitespace()).count();
     let mut written = 0;

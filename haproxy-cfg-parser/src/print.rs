@@ -1,4 +1,4 @@
-//! Files as the words that they stand for.
+//! Prints configuration files in normalised form, with variables expanded.
 
 use crate::model::Place;
 use crate::modernise::rewrite;
@@ -6,14 +6,16 @@ use crate::parse::parse_with_words;
 use crate::{Source, World, raw};
 use std::collections::HashMap;
 
-/// Writes each line as the words that it is cut into: variables as what they stand for at this line, no comments behind them,
-/// quotes only where they are needed. Parsing it again, in the same world, gives the same [`Config`](crate::Config). Lines without
-/// words, and those that cannot be cut into words, stay as they are.
+/// Prints each line as its tokenised words: variables are expanded to their value at that line,
+/// trailing comments are dropped, and quotes are used only where needed.
+///
+/// Parsing the output with the same `world` yields the same [`Config`](crate::Config). Lines that
+/// have no words or cannot be tokenised are left unchanged.
 ///
 /// ```
 /// use haproxy_cfg_parser::{Source, SystemWorld, print};
 ///
-/// let text = "global\n  setenv A \"x y\"  # said once\n  description \"${A}\"!\n";
+/// let text = "global\n  setenv A \"x y\"  # a comment\n  description \"${A}\"!\n";
 /// let printed = print(&[Source::new("a.cfg", text)], &SystemWorld::default());
 /// assert_eq!(printed[0].bytes, b"global\n    setenv A \"x y\"\n    description \"x y!\"\n");
 /// ```

@@ -1,26 +1,26 @@
-//! Bytes that are not UTF-8, carried through text without loss.
+//! Lossless encoding of arbitrary bytes as UTF-8 strings.
 //!
-//! A configuration may hold any byte. Words are text all the same: a byte that belongs to no UTF-8 character
-//! is kept as one of the last 128 code points of the last private plane, U+10FF80 for 0x80 and so on. Such a code
-//! point in the file itself is kept byte by byte too, so that every sequence of bytes has one text and the way back
-//! is exact.
+//! A configuration may contain any byte, but the parser works on strings. Each byte that is not
+//! part of valid UTF-8 is escaped as one of the last 128 code points of the last private use plane:
+//! U+10FF80 for 0x80, and so on. If the input itself contains such a code point, its bytes are
+//! escaped too, so every byte sequence has exactly one encoding and decodes to the original.
 
 use std::borrow::Cow;
 
-/// What stands for byte 0x80; 0xFF is the last code point there is.
+/// Escape code point for byte 0x80. Byte 0xFF maps to U+10FFFF, the highest code point.
 const FIRST: u32 = 0x10_FF80;
 
 fn kept(byte: u8) -> char {
     char::from_u32(FIRST - 0x80 + u32::from(byte)).unwrap_or(char::REPLACEMENT_CHARACTER)
 }
 
-/// The byte that a character of a word stands for, if it is none of the text's own.
+/// Returns the raw byte that `c` encodes, or `None` if `c` is an ordinary character.
 pub fn byte(c: char) -> Option<u8> {
     let offset = u32::from(c).checked_sub(FIRST)?;
     u8::try_from(offset + 0x80).ok()
 }
 
-/// Text that holds these bytes; [`bytes`] gives them back.
+/// Encodes arbitrary bytes as a string; [`bytes`] is the inverse.
 pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(bytes)
         && !has_kept(text)
@@ -40,7 +40,7 @@ pub fn text(bytes: &[u8]) -> Cow<'_, str> {
     Cow::Owned(text)
 }
 
-/// The bytes that a word of a configuration was written with.
+/// Decodes a string from the parser into the original bytes of the configuration.
 pub fn bytes(text: &str) -> Cow<'_, [u8]> {
     if !has_kept(text) {
         return Cow::Borrowed(text.as_bytes());
@@ -55,12 +55,12 @@ pub fn bytes(text: &str) -> Cow<'_, [u8]> {
     Cow::Owned(bytes)
 }
 
-/// A file's bytes without the byte-order mark that some editors write at its start.
+/// Strips the UTF-8 byte-order mark that some editors write at the start of a file.
 pub fn without_mark(file: &[u8]) -> &[u8] {
     file.strip_prefix(b"\xEF\xBB\xBF").unwrap_or(file)
 }
 
-/// A word for people to read: bytes that are no text become U+FFFD.
+/// Converts an encoded string for display, replacing invalid UTF-8 with U+FFFD.
 pub fn shown(text: &str) -> Cow<'_, str> {
     match bytes(text) {
         Cow::Borrowed(_) => Cow::Borrowed(text),
@@ -68,7 +68,8 @@ pub fn shown(text: &str) -> Cow<'_, str> {
     }
 }
 
-/// Most text has no byte 0xF4, which all of these characters start with.
+/// Returns true if `text` contains an escaped byte. As a fast path, first checks for 0xF4, the
+/// leading byte of every escape code point.
 fn has_kept(text: &str) -> bool {
     text.as_bytes().contains(&0xF4) && text.chars().any(|c| byte(c).is_some())
 }
@@ -84,7 +85,7 @@ mod tests {
         assert_eq!(text(b"a\xE0b").chars().count(), 3);
         assert_eq!(text("h\u{e9}".as_bytes()), "h\u{e9}");
         assert_eq!(shown(&text(b"a\xE0b")), "a\u{FFFD}b");
-        // What the mapping itself uses is a text like any other.
+        // Input that contains an escape code point must round-trip too.
         let own = "x\u{10FF80}y";
         assert_ne!(text(own.as_bytes()), own);
         assert_eq!(*bytes(&text(own.as_bytes())), *own.as_bytes());

@@ -1,4 +1,4 @@
-//! Diagnostics as text: HAProxy's own lines, and lines with carets.
+//! Renders diagnostics in HAProxy's format or as source excerpts with carets.
 
 use crate::diagnostic::READING;
 use crate::source::Place;
@@ -6,7 +6,7 @@ use crate::{Diagnostic, Severity, Source, raw};
 use std::collections::HashMap;
 use std::fmt::Write;
 
-/// The label of a severity, without brackets.
+/// Returns the label of a severity, without brackets.
 fn label(severity: Severity) -> &'static str {
     match severity {
         Severity::Diag => "DIAG",
@@ -16,22 +16,24 @@ fn label(severity: Severity) -> &'static str {
     }
 }
 
-/// A diagnostic as HAProxy writes it, e.g. `[ALERT]    (123) : config : parsing [f:l] : ...`.
+/// Formats a diagnostic as HAProxy does, e.g. `[ALERT]    (123) : config : parsing [f:l] : ...`.
 ///
-/// The label is padded to ten characters. The text may have several lines; no newline ends it.
+/// The label is padded to ten characters. The result may span several lines and has no trailing
+/// newline.
 pub fn render(diagnostic: &Diagnostic, pid: u32) -> String {
     let label = format!("[{}]", label(diagnostic.severity));
     format!("{label:<10} ({pid}) : {}", raw::shown(&diagnostic.message))
 }
 
-/// A diagnostic with its line, carets under the word, and advice.
+/// Formats a diagnostic with its source line, carets under the offending word, and the help text.
 ///
-/// `sources` are those that were parsed; no newline ends the text. For many diagnostics use [`render_carets`].
+/// `sources` must be the sources that were parsed. The result has no trailing newline. For many
+/// diagnostics use [`render_carets`].
 pub fn render_caret(diagnostic: &Diagnostic, sources: &[Source]) -> String {
     render_carets(std::slice::from_ref(diagnostic), sources).concat()
 }
 
-/// As [`render_caret`], each diagnostic a text.
+/// Formats each diagnostic like [`render_caret`], splitting the sources into lines only once.
 pub fn render_carets(diagnostics: &[Diagnostic], sources: &[Source]) -> Vec<String> {
     let lines: HashMap<&str, Vec<&[u8]>> = sources
         .iter()
@@ -51,7 +53,8 @@ fn with_carets<'a>(diagnostic: &Diagnostic, line: impl Fn(&Place) -> Option<&'a 
         Severity::Warning => "warning",
         Severity::Alert => "error",
     };
-    // The place is shown below, and the lexer's own excerpt would come twice.
+    // Keep only the first line: further lines may hold the lexer's excerpt of the source line,
+    // which is also printed below.
     let first = diagnostic.message.lines().next().unwrap_or_default();
     let mut text = format!("{kind}: {}", raw::shown(plain(first, diagnostic)));
     if let Some(place) = &diagnostic.place {
@@ -85,7 +88,7 @@ fn with_carets<'a>(diagnostic: &Diagnostic, line: impl Fn(&Place) -> Option<&'a 
     text
 }
 
-/// The message without its own naming of the place.
+/// Strips the `config : ` and `parsing [file:line]` prefixes from a message.
 fn plain<'a>(message: &'a str, diagnostic: &Diagnostic) -> &'a str {
     let message = message.strip_prefix(READING).unwrap_or(message);
     let Some(place) = &diagnostic.place else { return message };
@@ -100,17 +103,17 @@ fn plain<'a>(message: &'a str, diagnostic: &Diagnostic) -> &'a str {
     rest
 }
 
-/// The line after the errors of a file: `Error(s) found in configuration file : F`.
+/// Returns the line printed after a file's errors: `Error(s) found in configuration file : F`.
 pub fn errors_found(file: &str) -> String {
     format!("Error(s) found in configuration file : {file}")
 }
 
-/// The last line when a configuration cannot be used.
+/// Returns the last line printed when a configuration is rejected.
 pub fn fatal_errors() -> &'static str {
     "Fatal errors found in configuration."
 }
 
-/// The line after a valid configuration with warnings.
+/// Returns the line printed for a valid configuration that has warnings.
 pub fn warnings_found() -> &'static str {
     "Warnings were found."
 }

@@ -1,4 +1,4 @@
-//! Configuration files: reading those that `-f` names, folders included.
+//! Loads the configuration files and directories given with `-f`.
 
 use crate::World;
 use std::fmt;
@@ -9,25 +9,25 @@ use std::sync::Arc;
 /// A configuration file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Source {
-    /// The name that diagnostics show.
+    /// File name shown in diagnostics.
     pub name: Arc<str>,
     /// The content. Not necessarily UTF-8.
     pub bytes: Vec<u8>,
 }
 
 impl Source {
-    /// A source from a name and its content.
+    /// Creates a source from a file name and its content.
     pub fn new(name: impl Into<Arc<str>>, bytes: impl Into<Vec<u8>>) -> Self {
         Self { name: name.into(), bytes: bytes.into() }
     }
 }
 
-/// A file and a line in it, counted from 1.
+/// A location in the configuration: file and line number.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Place {
     /// The file's name as given on the command line.
     pub file: Arc<str>,
-    /// The line, from 1.
+    /// Line number, starting at 1.
     pub line: u32,
 }
 
@@ -37,19 +37,19 @@ impl fmt::Display for Place {
     }
 }
 
-/// A file or folder that could not be read.
+/// Error returned when a configuration file or directory cannot be read.
 #[derive(Debug, thiserror::Error)]
 #[error("Could not open configuration file {path} : {reason}")]
 pub struct LoadError {
-    /// The path as given.
+    /// Path that could not be read.
     pub path: String,
-    /// Why.
+    /// The underlying I/O error.
     #[source]
     pub reason: io::Error,
 }
 
-/// Reads the files that `-f` names, in order. A folder stands for its `*.cfg` files that do not start
-/// with a dot, sorted by name as HAProxy does (`management` 3).
+/// Reads the files given with `-f`, in order. A directory expands to its `*.cfg` files that do not
+/// start with a dot, sorted by name as in HAProxy (management guide, section 3).
 pub fn load<P: AsRef<str>>(paths: &[P], world: &dyn World) -> Result<Vec<Source>, LoadError> {
     let mut sources = Vec::new();
     for path in paths {

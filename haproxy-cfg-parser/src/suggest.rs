@@ -1,10 +1,11 @@
-//! "did you mean": how alike two words are, by the letter pairs that they share.
+//! "Did you mean" suggestions, ranked by the letters and letter pairs that two words share.
 
-/// Letters by kind: either case alike, all digits alike, all else alike; word ends count as the latter.
+/// Number of character classes, rounded up: one per letter (ignoring case), one for all digits, and
+/// one for other characters and word boundaries.
 const CLASSES: usize = 32;
 const OTHER: usize = 28;
 
-/// The kind of each byte.
+/// Character class of each byte.
 const KINDS: [u8; 256] = {
     let mut kinds = [OTHER as u8; 256];
     let mut letter = 0;
@@ -25,7 +26,8 @@ fn class(byte: u8) -> usize {
     usize::from(KINDS[usize::from(byte)])
 }
 
-/// What a word consists of: each letter once (row 0 of the classes), and each pair of letters as often as it stands.
+/// Returns the fingerprint of a word as indices into a `CLASSES` by `CLASSES` matrix: each distinct
+/// character class once (row 0), then every pair of adjacent classes.
 fn parts(word: &str) -> impl Iterator<Item = usize> + '_ {
     let ends = word.bytes().map(class).chain([OTHER]);
     let pairs = ends.scan(OTHER, |from, to| Some(std::mem::replace(from, to) * CLASSES + to));
@@ -38,7 +40,7 @@ fn parts(word: &str) -> impl Iterator<Item = usize> + '_ {
     letters.chain(pairs)
 }
 
-/// Words that may be meant, cut into their parts once.
+/// Candidate words for suggestions, with precomputed fingerprints.
 pub(crate) struct Words(Vec<(&'static str, Box<[u16]>)>);
 
 impl Words {
@@ -47,7 +49,7 @@ impl Words {
         Self(words.into_iter().map(cut).collect())
     }
 
-    /// In the order of the alphabet: the first of those that are equally like a word is suggested.
+    /// Sorts and deduplicates the candidates, so that ties are broken alphabetically.
     pub(crate) fn sorted(words: impl IntoIterator<Item = &'static str>) -> Self {
         let mut words: Vec<_> = words.into_iter().collect();
         words.sort_unstable();
@@ -55,9 +57,11 @@ impl Words {
         Self::new(words)
     }
 
-    /// The first of those that are most like `word`, unless it differs by more than twice the length of either.
+    /// Returns the first candidate with the smallest distance to `word`, unless that distance
+    /// exceeds twice the length of the shorter of the two.
     pub(crate) fn closest(&self, word: &str) -> Option<&'static str> {
-        // How often the word has each part; those of a candidate are taken off, and put back after it.
+        // Count of each fingerprint element in `word`. A candidate's elements are subtracted to
+        // compute its distance, then added back.
         let mut left = [0_i32; CLASSES * CLASSES];
         let mut count = 0_usize;
         for part in parts(word) {
@@ -66,7 +70,7 @@ impl Words {
         }
         let mut best: Option<(usize, &str)> = None;
         for (candidate, parts) in &self.0 {
-            // A part more is a difference more.
+            // The difference in fingerprint length is a lower bound on the distance.
             if best.is_some_and(|(best, _)| count.abs_diff(parts.len()) >= best) {
                 continue;
             }
@@ -86,7 +90,8 @@ impl Words {
     }
 }
 
-/// The closest of a few words.
+/// Returns the candidate most similar to `word`. Fingerprints are not cached, so use this for short
+/// lists.
 pub(crate) fn closest(
     word: &str,
     candidates: impl IntoIterator<Item = &'static str>,

@@ -1,4 +1,4 @@
-//! The outside as the parser sees it: environment, files, and what the running program can do.
+//! The parser's interface to the host: environment variables, files, DNS and build features.
 
 use crate::raw;
 use std::ffi::OsStr;
@@ -9,51 +9,57 @@ use std::path::Path;
 /// Limit on the size of any file that a configuration names, in bytes.
 const MAX_READ: u64 = 1 << 30;
 
-/// Everything that a configuration can ask of its surroundings.
+/// Access to the environment variables, files, DNS and build features that a configuration depends
+/// on.
 ///
-/// The binary implements it for real; tests implement it with fixed answers.
+/// The binary implements this trait with the real system; tests implement it with fixed values.
 pub trait World {
-    /// The environment that `${VAR}`, `defined()` and the `setenv` family start from; values as [`raw`] keeps them.
+    /// Returns the initial environment for `${VAR}`, `defined()` and the `setenv` family, with
+    /// values encoded by [`raw`].
     fn env(&self) -> Vec<(String, String)>;
-    /// True if the program was built with the feature (`feature(NAME)`, manual 2.4).
+    /// Returns true if the binary was built with the feature (`feature(NAME)`, manual 2.4).
     fn feature(&self, name: &str) -> bool;
-    /// The version that `version_atleast()` and `version_before()` compare with, e.g. `3.5.0`.
+    /// Returns the version that `version_atleast()` and `version_before()` compare against, e.g.
+    /// `3.5.0`.
     fn version(&self) -> String;
-    /// True if a start-up option is on (`enabled(POLL|EPOLL|SPLICE|GETADDRINFO|REUSEPORT|...)`, manual 2.4).
+    /// Returns true if a start-up option is enabled
+    /// (`enabled(POLL|EPOLL|SPLICE|GETADDRINFO|REUSEPORT|...)`, manual 2.4).
     fn enabled(&self, _option: &str) -> bool {
         true
     }
-    /// The TLS library's name and version, e.g. `("OpenSSL", "3.0.11")`.
+    /// Returns the TLS library's name and version, e.g. `("OpenSSL", "3.0.11")`.
     fn tls_library(&self) -> (String, String) {
         ("OpenSSL".into(), "3.0.0".into())
     }
-    /// True if a host name has an address. The default doesn't ask: whoever runs the configuration finds out.
+    /// Returns true if a host name resolves. The default implementation returns true without a
+    /// lookup, which defers any failure to start-up.
     fn resolves(&self, _host: &str) -> bool {
         true
     }
-    /// A host name's addresses. The default knows none.
+    /// Resolves a host name to its addresses. The default implementation always fails.
     ///
     /// # Errors
-    /// The host has no addresses.
+    /// Returns an error if the name does not resolve.
     fn addresses(&self, _host: &str) -> io::Result<Vec<IpAddr>> {
         Err(io::ErrorKind::NotFound.into())
     }
-    /// A file's bytes.
+    /// Reads the whole content of a file.
     fn read(&self, path: &Path) -> io::Result<Vec<u8>>;
-    /// The names of a folder's entries, unsorted.
+    /// Returns the names of a directory's entries, unsorted.
     fn list_dir(&self, path: &Path) -> io::Result<Vec<String>>;
-    /// True if the path is a folder.
+    /// Returns true if the path is a directory.
     fn is_dir(&self, path: &Path) -> bool;
 }
 
-/// The real environment and file system, with the features and version that the caller states.
+/// A `World` backed by the process environment and the file system, with caller-supplied features
+/// and version.
 #[derive(Clone, Debug)]
 pub struct SystemWorld {
-    /// Feature names that `feature()` answers true for.
+    /// Feature names for which `feature()` is true.
     pub features: Vec<String>,
-    /// See [`World::version`].
+    /// Version returned by [`World::version`].
     pub version: String,
-    /// Ask the system's resolver about host names; see [`World::resolves`].
+    /// Whether [`World::resolves`] queries the system resolver.
     pub resolve: bool,
 }
 

@@ -12,17 +12,17 @@ use nom::multi::{many0, separated_list0};
 use nom::sequence::{delimited, preceded};
 use std::cmp::Ordering;
 
-/// A condition that cannot be evaluated, and the byte where that shows.
+/// Error in a conditional expression, with its position.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{reason}")]
 pub struct ConditionError {
-    /// What is wrong, in HAProxy's words.
+    /// Description of the error, in HAProxy's wording.
     pub reason: String,
-    /// Offset in the text.
+    /// Byte offset of the error in the expression.
     pub at: usize,
 }
 
-/// Evaluates a condition as `haproxy -cc` does, with the world's environment.
+/// Evaluates a condition as `haproxy -cc` does, using the environment of `world`.
 pub fn evaluate_condition(text: &str, world: &dyn World) -> Result<bool, ConditionError> {
     let env = Environment::new(world.env());
     let words = crate::lex::words(text, &env)
@@ -58,13 +58,13 @@ enum Tree<'a> {
     All(Vec<Tree<'a>>),
     Not(Box<Tree<'a>>),
     Number(i64),
-    /// `closed`: the parenthesis is.
+    /// A predicate call. `closed` is false if its closing parenthesis is missing.
     Call {
         name: &'a str,
         args: Vec<&'a str>,
         closed: bool,
     },
-    /// A parenthesis before it is never closed.
+    /// A parenthesised group that is never closed; holds the text from its opening parenthesis.
     Unclosed(&'a str),
 }
 
@@ -98,7 +98,8 @@ fn all(input: &str, depth: usize) -> Parsed<'_, Tree<'_>> {
     Ok((rest, Tree::All(terms)))
 }
 
-/// What follows an operator; without anything, the operator is what cannot be read.
+/// Returns the text after a binary operator. If there is none, fails at the position of the
+/// operator.
 fn right_side<'a>(
     operator: &'a str,
     after: &'a str,
@@ -158,7 +159,7 @@ struct Asked<'a> {
     env: &'a Environment,
 }
 
-/// An argument with its quotes and escapes undone.
+/// Removes the quotes and backslash escapes from an argument.
 fn unquote(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     let mut quote = None;
@@ -191,7 +192,7 @@ impl Tree<'_> {
 }
 
 fn call(name: &str, args: &[&str], closed: bool, asked: &Asked<'_>) -> Result<bool, ConditionError> {
-    // The offset of a slice of the text, for errors.
+    // Error offsets are relative to the first occurrence of the predicate name.
     let at = asked.text.find(name).unwrap_or(0);
     let wanted = match name {
         "fips_mode" => 0,
@@ -216,7 +217,8 @@ fn call(name: &str, args: &[&str], closed: bool, asked: &Asked<'_>) -> Result<bo
         let inside = |index: usize| {
             format!("in argument {index} of predicate '{name}' used in conditional expression")
         };
-        // The error shows at the parenthesis that closes too early, or at the comma before what is too much.
+        // The error points at the premature closing parenthesis, or at the comma before the extra
+        // arguments.
         let length = |count: usize| args.iter().take(count).map(|arg| arg.len() + 1).sum::<usize>();
         let (reason, length) = if given < wanted {
             let text =

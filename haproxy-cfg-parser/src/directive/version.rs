@@ -1,6 +1,6 @@
-//! Comparing version numbers as `version_atleast()` does.
+//! Version comparison for `version_atleast()` and related predicates.
 
-/// Parts of a version: `2.4-dev3` sorts before `2.4-rc1` before `2.4.0` and `2.4-patch`.
+/// Splits a version into sort keys, such that `2.4-dev3` < `2.4-rc1` < `2.4-patch` < `2.4.0`.
 fn parts(text: &str) -> Vec<(u32, u64)> {
     let mut parts = Vec::new();
     let mut rest = text;

@@ -1,4 +1,4 @@
-//! Text to lines, lines to words (manual 2.2, 2.3).
+//! Lexer that splits a file into lines and lines into words (manual 2.2, 2.3).
 
 mod word;
 
@@ -8,24 +8,24 @@ pub(crate) use word::{MAX_WORDS, Words, line, words};
 use crate::raw;
 use std::borrow::Cow;
 
-/// A file cut into lines, without loss: [`Document::write`] gives back the bytes it was made from.
+/// A file split into lines, losslessly: [`Document::write`] reproduces the original bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Document<'a> {
-    /// The lines in order.
+    /// Lines in file order.
     pub lines: Vec<RawLine<'a>>,
 }
 
-/// A line as it stands in the file.
+/// An unparsed line of a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RawLine<'a> {
-    /// The bytes, without the ending.
+    /// Content of the line, without the line ending.
     pub body: &'a [u8],
-    /// `\n`, `\r\n`, or nothing for a last line that lacks it.
+    /// Line ending: `\n`, `\r\n`, or empty for an unterminated last line.
     pub ending: &'a [u8],
 }
 
 impl<'a> Document<'a> {
-    /// Cuts a file into lines.
+    /// Splits a file into lines.
     pub fn new(bytes: &'a [u8]) -> Self {
         let lines = bytes
             .split_inclusive(|byte| *byte == b'\n')
@@ -40,14 +40,14 @@ impl<'a> Document<'a> {
         Self { lines }
     }
 
-    /// The file's bytes again.
+    /// Joins the lines back into the bytes of the file.
     pub fn write(&self) -> Vec<u8> {
         self.lines.iter().flat_map(|line| line.body.iter().chain(line.ending)).copied().collect()
     }
 }
 
 impl<'a> RawLine<'a> {
-    /// The text; bytes that are not UTF-8 are kept as [`crate::raw`] says.
+    /// Returns the line as a string, with invalid UTF-8 encoded as described in [`crate::raw`].
     pub fn text(&self) -> Cow<'a, str> {
         raw::text(self.body)
     }

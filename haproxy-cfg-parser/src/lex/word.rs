@@ -1,4 +1,4 @@
-//! Words of a line: quotes, escapes, variables and comments, as a nom grammar.
+//! A nom grammar that splits a line into words, handling quotes, escapes, variables and comments.
 
 use crate::environment::Environment;
 use crate::raw;
@@ -10,40 +10,40 @@ use nom::error::{ErrorKind, ParseError};
 use nom::multi::many0;
 use std::borrow::Cow;
 
-/// How many words a line may have.
+/// Maximum number of words on a line.
 pub(crate) const MAX_WORDS: usize = 64;
 
-/// A word of a line, quotes and escapes undone, variables put in.
+/// A word of a line, after unquoting, unescaping and variable expansion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Word<'a> {
-    /// The text; bytes that are not UTF-8 are kept as [`crate::raw`] says.
+    /// Text of the word, with invalid UTF-8 encoded as described in [`crate::raw`].
     pub text: Cow<'a, str>,
-    /// Byte range in the line as written.
+    /// Byte range of the word in the original line.
     pub span: (u32, u32),
 }
 
-/// Why a line cannot be cut into words, and the byte where it shows.
+/// Error from splitting a line into words. Each variant holds the byte offset of the error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LexError {
     /// A quote that is never closed.
     #[error("unmatched quote")]
     Quote(usize),
-    /// `${NAME` without its brace.
+    /// `${NAME` without a closing brace.
     #[error("unmatched brace in environment variable name")]
     Brace(usize),
-    /// `$` before something that is no name.
+    /// `$` that is not followed by a valid variable name.
     #[error("forbidden first char in environment variable name")]
     VariableName(usize),
     /// `\x` without two hexadecimal digits.
     #[error("truncated or invalid hexadecimal sequence")]
     Hexadecimal(usize),
-    /// `[` after a variable's name that is not `[*]`.
+    /// `[` after a variable name, other than in `[*]`.
     #[error("truncated or invalid word expansion sequence")]
     Expansion(usize),
 }
 
 impl LexError {
-    /// The byte where it shows.
+    /// Returns the byte offset of the error in the line.
     pub fn position(self) -> usize {
         match self {
             Self::Quote(at)
@@ -55,14 +55,15 @@ impl LexError {
     }
 }
 
-/// A piece of a word before variables are put in.
+/// A fragment of a word, before variable expansion.
 enum Piece<'a> {
     Text(&'a str),
     Byte(u8),
     Variable { name: &'a str, spread: bool, default: Option<&'a str> },
 }
 
-/// The grammar's error: what is wrong and how many bytes were left.
+/// Error type of the nom grammar: the `LexError` constructor, if any, and the length of the
+/// remaining input.
 struct Stuck(Option<fn(usize) -> LexError>, usize);
 
 impl ParseError<&str> for Stuck {
@@ -84,20 +85,22 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\r' | '\x0b' | '\x0c')
 }
 
-/// The words of a line.
+/// Result of splitting a line into words.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Words<'a> {
     pub(crate) words: Vec<Word<'a>>,
-    /// Where an empty word ends them: nothing after it counts.
+    /// Byte offset of the empty word that ended the line, if any. Everything after it is ignored.
     pub(crate) empty: Option<usize>,
 }
 
-/// Cuts a line into words, resolving variables in `env`. A `#` outside quotes ends the line, and so does an empty word.
+/// Splits a line into words, expanding variables from `env`. An unquoted `#` or an empty word ends
+/// the line.
 ///
-/// A word that is empty since its last variable is not set gives way to the next one, if there is any.
+/// A word that is empty because its last variable is unset is skipped instead, provided that
+/// another word follows.
 pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, LexError> {
     let mut words = Vec::new();
-    // Where words that gave way begin.
+    // Start offset of the current run of skipped empty words.
     let mut open = None;
     let mut rest = line;
     loop {
@@ -106,7 +109,7 @@ pub(crate) fn words<'a>(line: &'a str, env: &Environment) -> Result<Words<'a>, L
             return Ok(Words { words, empty: open });
         }
         let start = line.len() - rest.len();
-        // Most words have nothing to undo.
+        // Fast path: most words contain no quotes or escapes.
         let end = rest.bytes().position(|byte| {
             matches!(byte, b' ' | b'\t' | b'\r' | 0x0b | 0x0c | b'#' | b'\\' | b'"' | b'\'')
         });
@@ -184,7 +187,7 @@ fn double_quoted(input: &str) -> Parsed<'_, Vec<Piece<'_>>> {
     }
 }
 
-/// A backslash and what it escapes; before any other character it stands for itself.
+/// Parses a backslash escape. A backslash before any other character is literal.
 fn escape(input: &str) -> Parsed<'_, Piece<'_>> {
     let (rest, _) = tag("\\").parse(input)?;
     let mut chars = rest.chars();
@@ -205,7 +208,7 @@ fn escape(input: &str) -> Parsed<'_, Piece<'_>> {
     Ok((chars.as_str(), Piece::Byte(byte)))
 }
 
-/// `$NAME`, `${NAME}`, `${NAME-default}`, `${NAME[*]}` (manual 2.3).
+/// Parses `$NAME`, `${NAME}`, `${NAME-default}` or `${NAME[*]}` (manual 2.3).
 fn variable(input: &str) -> Parsed<'_, Piece<'_>> {
     let (rest, _) = tag("$").parse(input)?;
     let (rest, brace) = opt(tag("{")).parse(rest)?;
@@ -235,7 +238,8 @@ fn variable(input: &str) -> Parsed<'_, Piece<'_>> {
     }
 }
 
-/// Puts variables in; `[*]` may turn one word into several. A blank at an end of the value has an empty one beside it.
+/// Expands the variables in `pieces` and appends the result to `words`. `[*]` splits the value at
+/// whitespace; leading or trailing whitespace yields an empty part.
 fn resolve<'a>(pieces: Vec<Piece<'a>>, span: (u32, u32), env: &Environment, words: &mut Vec<Word<'a>>) {
     if let [Piece::Text(text)] = pieces[..] {
         words.push(Word { text: Cow::Borrowed(text), span });
@@ -243,7 +247,7 @@ fn resolve<'a>(pieces: Vec<Piece<'a>>, span: (u32, u32), env: &Environment, word
     }
     let mut bytes = Vec::new();
     let push = |bytes: &mut Vec<u8>, words: &mut Vec<Word<'a>>| {
-        // HAProxy's texts end there.
+        // HAProxy uses C strings, so a NUL byte ends the word.
         if let Some(end) = bytes.iter().position(|byte| *byte == 0) {
             bytes.truncate(end);
         }
@@ -273,7 +277,7 @@ fn resolve<'a>(pieces: Vec<Piece<'a>>, span: (u32, u32), env: &Environment, word
     push(&mut bytes, words);
 }
 
-/// A word as it can be written in a file: quoted where that is needed, so that it is read as the same word.
+/// Quotes and escapes a word where necessary, so that the lexer reads it back unchanged.
 pub fn quoted(word: &str) -> Cow<'_, str> {
     let plain = |c: char| !is_blank(c) && !c.is_control() && !matches!(c, '"' | '\'' | '\\' | '#' | '$');
     if !word.is_empty() && word.chars().all(plain) {
@@ -294,7 +298,7 @@ pub fn quoted(word: &str) -> Cow<'_, str> {
     Cow::Owned(out)
 }
 
-/// Words as one line that is cut into the same words again.
+/// Joins words into a line, quoted so that the lexer splits it into the same words.
 pub(crate) fn line<'a>(words: impl IntoIterator<Item = &'a str>) -> String {
     words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
 }
@@ -354,7 +358,7 @@ mod tests {
             (r#"a "${U-}" b"#, 1, Some(2)),
             (r#"a "${B[*]}" c"#, 1, Some(2)),
             (r#"a "<${B[*]}" c"#, 4, Some(2)),
-            // Variables that are not set.
+            // Unset variables.
             (r#"a "$U" b"#, 2, None),
             (r#"a "$U" "${U[*]}" b"#, 2, None),
             (r#""$U" a"#, 1, None),

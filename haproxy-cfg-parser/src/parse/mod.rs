@@ -1,4 +1,4 @@
-//! The driver: lines in order, to the directive or the section that they belong to.
+//! The parser's main loop, which dispatches each line to the preprocessor or the current section.
 
 use crate::context::{Args, Cx, Edit};
 use crate::directive::{self, Blocks, Branch};
@@ -14,15 +14,15 @@ const MAX_FILE_SIZE: usize = 64 << 20;
 /// Limit on the text that environment variables add to one line.
 const MAX_LINE_EXPANSION: usize = 1 << 20;
 
-/// Reads sources in order into one configuration, with everything that is wrong with them.
+/// Parses `sources`, in order, into one configuration and its diagnostics.
 ///
-/// The configuration may be used only if no diagnostic is an [`Severity::Alert`]. Errors do not stop the
-/// parsing, so that all of one run are reported.
+/// The configuration is only usable if no diagnostic is a [`Severity::Alert`]. Parsing continues
+/// after an error, so that a single run reports all errors.
 pub fn parse(sources: &[Source], world: &dyn World) -> (Config, Vec<Diagnostic>) {
     run(sources, world).finish()
 }
 
-/// What is wrong with sources, and the changes that bring them up to date.
+/// Parses `sources` and returns the diagnostics and the edits that replace obsolete syntax.
 pub(crate) fn parse_with_edits(
     sources: &[Source],
     world: &dyn World,
@@ -32,7 +32,7 @@ pub(crate) fn parse_with_edits(
     (cx.finish().1, edits)
 }
 
-/// Each line that can be cut into words, as these words.
+/// Parses `sources` and returns the normalised text of each line that could be tokenised.
 pub(crate) fn parse_with_words(sources: &[Source], world: &dyn World) -> Vec<(Place, String)> {
     let mut cx = Cx::new(sources, world);
     cx.words = Some(Vec::new());
@@ -71,7 +71,7 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
     let mut blocks = Blocks::default();
     for (index, line) in document.lines.iter().enumerate() {
         cx.place = Place { file: Arc::clone(&source.name), line: index as u32 + 1 };
-        // Some editors begin a file with the mark of its encoding.
+        // Skip the UTF-8 byte-order mark that some editors write.
         let body = line.body.strip_prefix(b"\xef\xbb\xbf").filter(|_| index == 0).unwrap_or(line.body);
         let line = RawLine { body, ..*line };
         let text = line.text();
@@ -145,7 +145,7 @@ fn file(cx: &mut Cx<'_>, sections: &mut Sections, source: &Source) {
     }
 }
 
-/// A warning about words that do not count since an empty one stands before them.
+/// Warns that an empty argument ends the line and that the remaining words are ignored.
 fn ends_early(cx: &mut Cx<'_>, text: &str, number: usize, at: usize) {
     let here = cx.here();
     let (shown, column) = excerpt(text, at);
@@ -168,12 +168,13 @@ fn lexing_error(cx: &mut Cx<'_>, text: &str, error: LexError) {
     );
 }
 
-/// The place in the line's bytes of a place in its text.
+/// Converts an offset in the encoded text of a line to an offset in its original bytes.
 fn as_written(text: &str, at: usize) -> usize {
     raw::bytes(text.get(..at).unwrap_or(text)).len()
 }
 
-/// A line for showing under a message: indentation stripped, cut to 80 columns around `at`.
+/// Returns the line without indentation, truncated to 80 columns around offset `at`, and the column
+/// of `at` in that excerpt.
 fn excerpt(text: &str, at: usize) -> (String, usize) {
     let stripped = text.trim_start();
     let column = text.get(..at).map_or(0, |before| before.chars().count());
@@ -190,7 +191,7 @@ fn excerpt(text: &str, at: usize) -> (String, usize) {
     (format!("{lead}{body}{tail}"), column - skip + lead.len())
 }
 
-/// Acts on a line that starts with a dot; false if it is no directive.
+/// Processes a preprocessor directive such as `.if`. Returns true if the line was consumed.
 fn dot(cx: &mut Cx<'_>, blocks: &mut Blocks, words: &[Word<'_>]) -> bool {
     let args = Args::new(words);
     let name = args.get(0);

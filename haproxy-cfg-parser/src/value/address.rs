@@ -1,10 +1,10 @@
-//! Addresses of bind, server, log and source lines (manual 2.9).
+//! Parses the addresses of `bind`, `server`, `log` and `source` lines (manual 2.9).
 
 use crate::environment::Environment;
 use crate::model::{Address, Host, StandardStream};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// Why a text is no address.
+/// Error from parsing an address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum AddressError {
     #[error("missing or empty address")]
@@ -23,7 +23,8 @@ pub(crate) enum AddressError {
     Brace(String),
 }
 
-/// Reads an address. Unquoted `$VAR` and `${VAR}` are resolved here, as HAProxy does for addresses only.
+/// Parses an address. Expands `$VAR` and `${VAR}` even if unquoted, which HAProxy does only for
+/// addresses.
 pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressError> {
     let expanded = expand(text, env)?;
     let text = expanded.as_str();
@@ -55,21 +56,21 @@ pub(crate) fn address(text: &str, env: &Environment) -> Result<Address, AddressE
         "ip" | "inet" | "tcp" => inet(rest, text, Family::Either),
         "udp" | "udp4" | "udp6" => inet(rest, text, Family::Either),
         _ if STREAMS.contains(&prefix) => Ok(Address::Other(prefix.into(), rest.into())),
-        // Anything else is part of a name, which then has no address.
+        // An unknown prefix is treated as part of a host name, which then fails to resolve.
         _ => inet(bare, text, Family::Either),
     }
 }
 
-/// Families of connections that only later versions of HAProxy know.
+/// Prefixes of stream address families that were added in later HAProxy versions.
 const STREAMS: [&str; 7] = ["rhttp", "rev", "quic4", "quic6", "mptcp", "mptcp4", "mptcp6"];
 
-/// True for an address of datagrams, which nothing that takes connections can use.
+/// Returns true for a datagram address, which connection-oriented listeners and servers cannot use.
 pub(crate) fn is_datagram(text: &str) -> bool {
     matches!(text.split_once('@'), Some(("udp" | "udp4" | "udp6" | "uxdg" | "unix+dgram", _)))
         || text.starts_with("dgram+")
 }
 
-/// `ADDR/BITS`, `ADDR/MASK` or `ADDR`: the network and its prefix length; none if it is no such thing.
+/// Parses `ADDR/BITS`, `ADDR/MASK` or `ADDR` into an address and a prefix length.
 pub(crate) fn network(text: &str) -> Option<(IpAddr, u8)> {
     let (host, mask) = text.split_once('/').map_or((text, None), |(host, mask)| (host, Some(mask)));
     let ip: IpAddr = host.parse().ok().or_else(|| short_ipv4(host))?;
@@ -88,9 +89,10 @@ pub(crate) fn network(text: &str) -> Option<(IpAddr, u8)> {
     Some((ip, bits))
 }
 
-/// `10.1` as C's `inet_aton` reads it: the last number fills what is left.
+/// Parses an abbreviated IPv4 address such as `10.1`, like C's `inet_aton`: the last number fills
+/// the remaining bytes.
 fn short_ipv4(text: &str) -> Option<IpAddr> {
-    // A leading zero makes it octal.
+    // A leading zero denotes an octal number.
     let number = |part: &str| match part.strip_prefix('0') {
         Some(digits) if !digits.is_empty() => u32::from_str_radix(digits, 8).ok(),
         _ => part.parse::<u32>().ok(),
@@ -116,7 +118,7 @@ enum Family {
 }
 
 fn inet(text: &str, whole: &str, family: Family) -> Result<Address, AddressError> {
-    // Without brackets the last colon is the port's: `::1:80` is port 80 of `::1`.
+    // Without brackets, the last colon separates the port: `::1:80` is port 80 of `::1`.
     let (host, port) = if let Some(inside) = text.strip_prefix('[') {
         let (host, rest) = inside.split_once(']').ok_or_else(|| AddressError::Brace(whole.into()))?;
         (host, rest.strip_prefix(':'))
@@ -142,7 +144,7 @@ fn inet(text: &str, whole: &str, family: Family) -> Result<Address, AddressError
             Err(_) if host.contains([' ', ',', '/']) => {
                 return Err(AddressError::Host(host.into(), whole.into()));
             }
-            // An address of the other family is a name that has none.
+            // An IP address of the wrong family is treated as a host name, which fails to resolve.
             Ok(_) | Err(_) => Host::Name(host.into()),
         },
     };

@@ -1,4 +1,4 @@
-//! Values that the language writes in its own way: times, sizes, addresses, numbers.
+//! Parsers for HAProxy's value syntax: times, sizes, addresses and numbers.
 
 mod address;
 mod level;
@@ -7,7 +7,7 @@ mod size;
 mod time;
 
 pub(crate) use address::{address, is_datagram, network};
-/// Fails unless `value`, the word after `name`, is a version of TLS.
+/// Returns an error unless `value`, the argument of option `name`, is a TLS version.
 pub(crate) fn check_tls_version(name: &str, value: &str) -> Result<(), String> {
     match value {
         "" => Err(format!("'{name}' : missing the ssl/tls version")),
@@ -21,12 +21,13 @@ pub(crate) use regex::{check_regex, invalid as invalid_regex, pattern_problem, r
 pub(crate) use size::size;
 pub(crate) use time::{TimeError, time, time_and_rest};
 
-/// The first character that no name of a section, server, ACL or the like may have.
+/// Returns the first character of `name` that is not allowed in the name of a section, server or
+/// ACL.
 pub(crate) fn not_in_name(name: &str) -> Option<char> {
     name.chars().find(|c| !c.is_ascii_alphanumeric() && !matches!(c, '-' | '_' | '.' | ':'))
 }
 
-/// A number as C's `atol` reads it: leading digits count, anything else is zero.
+/// Parses an integer like C's `atol`: uses the leading digits, and returns 0 if there are none.
 pub(crate) fn lenient_integer(text: &str) -> i64 {
     let digits = text.trim_start();
     let sign = usize::from(digits.starts_with(['-', '+']));

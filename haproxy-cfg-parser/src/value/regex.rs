@@ -1,34 +1,37 @@
-//! What makes a text no regular expression, as far as its brackets and quantifiers show.
+//! Lightweight syntax check of regular expressions, covering brackets, quantifiers and
+//! back-references.
 
-/// The reason and the offset, in PCRE's words; none when nothing is found. The engine that compiles the expression knows the rest.
+/// Returns PCRE's message and the offset of the first syntax error found, if any. Other errors are
+/// only detected when the engine compiles the expression.
 pub(crate) fn regex_problem(text: &str) -> Option<(&'static str, usize)> {
     problem(text, true)
 }
 
-/// Checks a regular expression; the error is said as HAProxy says it.
+/// Checks a regular expression and returns any error in HAProxy's wording.
 pub(crate) fn check_regex(text: &str) -> Result<(), String> {
     regex_problem(text).map_or(Ok(()), |problem| Err(invalid(text, problem)))
 }
 
-/// The message of a problem.
+/// Formats HAProxy's error message for an invalid regular expression.
 pub(crate) fn invalid(text: &str, (error, at): (&str, usize)) -> String {
     format!("regex '{text}' is invalid (error={error}, erroffset={at})")
 }
 
-/// What is wrong with a pattern of an ACL, in which plain parentheses capture nothing.
+/// Checks an ACL regex pattern, in which unnamed groups do not capture. Returns the error and its
+/// offset, if any.
 pub(crate) fn pattern_problem(text: &str) -> Option<(&'static str, usize)> {
     problem(text, false)
 }
 
 fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
-    // Comments and free spacing have rules of their own.
+    // Inline comments and extended mode change the syntax, so skip the check.
     if text.contains("(?#") || text.contains("(?x") {
         return None;
     }
     let bytes = text.as_bytes();
     let mut open = 0_usize;
     let mut groups = 0_usize;
-    // The highest group that is referred to, and where that ends.
+    // Highest back-reference seen, as (group number, end offset).
     let mut reference = (0_usize, 0_usize);
     let mut repeatable = false;
     let mut index = 0;
@@ -40,10 +43,10 @@ fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
                     return Some(("\\ at end of pattern", index));
                 }
                 if bytes.get(index) == Some(&b'Q') {
-                    // Quoted up to `\E`.
+                    // `\Q` quotes everything up to `\E`; such patterns are not checked.
                     return None;
                 }
-                // A single digit always means a group; several may be an octal number.
+                // A single digit is always a back-reference; several digits may be an octal escape.
                 if let Some(digit @ b'1'..=b'9') = bytes.get(index)
                     && !bytes.get(index + 1).is_some_and(u8::is_ascii_digit)
                 {
@@ -67,7 +70,7 @@ fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
                 let named = ["?<", "?P<", "?'"].iter().any(|start| rest.starts_with(start)) && !look_behind;
                 let plain = captures && !rest.starts_with(['?', '*']);
                 groups += usize::from(named || plain);
-                // `(?...`: the question mark is no quantifier.
+                // In `(?` and `(*`, the second character is not a quantifier.
                 if matches!(bytes.get(index), Some(b'?' | b'*')) {
                     index += 1;
                 }
@@ -80,7 +83,7 @@ fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
             b'*' | b'+' | b'?' if !repeatable => {
                 return Some(("quantifier does not follow a repeatable item", index - 1));
             }
-            // What follows a quantifier makes it lazy or possessive.
+            // A `?` or `+` after a quantifier makes it lazy or possessive.
             b'*' | b'+' | b'?' => {
                 if matches!(bytes.get(index), Some(b'?' | b'+')) {
                     index += 1;
@@ -98,13 +101,14 @@ fn problem(text: &str, captures: bool) -> Option<(&'static str, usize)> {
     (highest > groups).then_some(("reference to non-existent subpattern", end))
 }
 
-/// The index after the class that starts at `from`; beyond the end if it is never closed.
+/// Returns the index after the character class whose content starts at `from`, or an index past the
+/// end if the class is never closed.
 fn class_end(bytes: &[u8], from: usize) -> Option<usize> {
     let mut index = from;
     if bytes.get(index) == Some(&b'^') {
         index += 1;
     }
-    // A bracket that stands first is one of the class.
+    // A `]` at the start of a class is a literal.
     if bytes.get(index) == Some(&b']') {
         index += 1;
     }

@@ -1,6 +1,6 @@
-//! Sizes: a number and a unit, `k m g` (manual 2.6).
+//! Parses sizes: a number with an optional `k`, `m` or `g` suffix (manual 2.6).
 
-/// Reads a size in bytes; on failure gives the character that does not belong there.
+/// Parses a size in bytes. On error, returns the unexpected character.
 pub(crate) fn size(text: &str) -> Result<u64, char> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, unit) = text.split_at(digits);

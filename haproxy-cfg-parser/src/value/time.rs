@@ -1,17 +1,17 @@
-//! Times: a number and a unit, `us ms s m h d` (manual 2.5).
+//! Parses times: a number with an optional unit of `us`, `ms`, `s`, `m`, `h` or `d` (manual 2.5).
 
 use std::time::Duration;
 
-/// Why a text is no time.
+/// Error from parsing a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TimeError {
-    /// A character that does not belong there.
+    /// An unexpected character.
     Unexpected(char),
-    /// More than can be counted.
+    /// The value is too large to represent.
     Overflow,
 }
 
-/// Reads a time whose unit, where it has none, is `unit` (`ms` or `s`).
+/// Parses a time. `unit` (`ms` or `s`) applies if the text has no unit.
 pub(crate) fn time(text: &str, unit: &str) -> Result<Duration, TimeError> {
     match time_and_rest(text, unit)? {
         (_, Some(c)) => Err(TimeError::Unexpected(c)),
@@ -19,7 +19,8 @@ pub(crate) fn time(text: &str, unit: &str) -> Result<Duration, TimeError> {
     }
 }
 
-/// As [`time`], for places where HAProxy 2.6 passes over what follows the unit: its first character.
+/// Parses a time like [`time`], but also returns the first character after the unit instead of
+/// failing. Used where HAProxy 2.6 ignores trailing characters.
 pub(crate) fn time_and_rest(text: &str, unit: &str) -> Result<(Duration, Option<char>), TimeError> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = text.split_at(digits);
