@@ -1,11 +1,12 @@
-//! Checks configuration files and shows what is wrong with them: `check FILE...`; exit status 1 on errors.
+//! Checks configuration files and prints their diagnostics: `check FILE...`. Exits with status 1 if
+//! there are errors.
 
 use haproxy_cfg_parser::{Severity, SystemWorld, load, parse, render, render_carets};
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
     let mut arguments: Vec<String> = std::env::args().skip(1).collect();
-    // `--plain`: HAProxy's own form of the messages.
+    // `--plain` prints the diagnostics in HAProxy's format.
     let plain =
         arguments.iter().position(|word| word == "--plain").map(|index| arguments.remove(index)).is_some();
     let features = ["OPENSSL", "THREAD", "PROMEX"].map(String::from).to_vec();

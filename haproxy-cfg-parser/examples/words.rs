@@ -1,4 +1,4 @@
-//! Prints the words of the language as a dictionary for fuzzers.
+//! Prints the keywords of the configuration language as a fuzzer dictionary.
 
 use std::collections::BTreeSet;
 

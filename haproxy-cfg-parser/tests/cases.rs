@@ -1,6 +1,7 @@
-//! Whole files: what is said about each stands beside it, in HAProxy's form.
+//! Snapshot tests: compares the diagnostics for each `.cfg` file, in HAProxy's format, with the
+//! `.txt` file next to it.
 //!
-//! `UPDATE=1 ./tests/run -p haproxy-cfg-parser cases::` writes the texts anew.
+//! `UPDATE=1 ./tests/run -p haproxy-cfg-parser cases::` regenerates the `.txt` files.
 
 use haproxy_cfg_parser::{Source, SystemWorld, parse, render};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! Laws that hold for every input.
+//! Property tests: invariants that hold for every input.
 
 use haproxy_cfg_parser::lex::{Document, quoted};
 use haproxy_cfg_parser::{
@@ -6,7 +6,7 @@ use haproxy_cfg_parser::{
 };
 use proptest::prelude::*;
 
-/// Lines made of words that the language has, in any order.
+/// Generates lines of randomly ordered keywords, examples and punctuation.
 fn lines() -> impl Strategy<Value = String> {
     let mut words: Vec<String> = tables::rows()
         .into_iter()
@@ -67,7 +67,7 @@ fn run(text: impl Into<Vec<u8>>) {
     assert_eq!(render_carets(&diagnostics, &sources).len(), diagnostics.len());
 }
 
-/// What a text says, but for findings.
+/// Returns the `Debug` output of the parsed configuration, excluding diagnostics.
 fn meaning(sources: &[Source]) -> String {
     let mut config = parse(sources, &SystemWorld::default()).0;
     config.wrong_files.clear();
@@ -129,7 +129,7 @@ proptest! {
     }
 }
 
-/// Lines with removed keywords, and others.
+/// Generates files that mix removed keywords with current ones.
 fn old_lines() -> impl Strategy<Value = String> {
     let lines = [
         "listen a 127.0.0.1:80",
@@ -198,13 +198,14 @@ fn deep_nesting_ends() {
     }
 }
 
-/// How long this thread has been running, in nanoseconds: other programs on the machine do not count.
+/// Returns this thread's CPU time in nanoseconds, which is unaffected by other processes.
 fn running() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux");
     text.split(' ').next().and_then(|first| first.parse().ok()).expect("a number")
 }
 
-/// The least time of a few that it takes to read a text, and print its findings, so many times.
+/// Returns the CPU time needed to parse `text` and render its diagnostics `times` times, as the
+/// best of three runs.
 fn least_time(text: &str, times: usize) -> u64 {
     let time = || {
         let start = running();
@@ -214,8 +215,8 @@ fn least_time(text: &str, times: usize) -> u64 {
     (0..3).map(|_| time()).min().expect("three times")
 }
 
-/// A text of sixteen times the lines takes as long as sixteen texts, and some more for memory that is no longer near (and for
-/// a clock that ticks); where a step is quadratic it takes sixteen times as long.
+/// One file with 16 times the lines must take about as long as 16 small files, allowing for cache
+/// misses and clock granularity. A quadratic step would take 16 times as long.
 #[test]
 fn time_grows_with_the_size_only() {
     type Line = fn(usize) -> String;

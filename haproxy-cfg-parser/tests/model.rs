@@ -1,4 +1,4 @@
-//! What the typed model says about small files.
+//! Tests of the typed model that small configurations parse into.
 
 use haproxy_cfg_parser::model::{
     ActionArg, Address, Arg, Class, Config, FormatPart, Host, KeepAlive, LogFraming, Mode, Proxy, Scope, Test,

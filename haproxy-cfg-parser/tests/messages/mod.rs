@@ -1,19 +1,23 @@
-//! Wrong files, one per kind of error, and what is said about each: by HAProxy 3.2, and by the parser.
+//! Compares the parser's diagnostics with those of HAProxy 3.2, using one invalid file per kind of
+//! error.
 //!
-//! The `.txt` files beside this one hold the cases:
+//! The `.txt` files in this directory hold the cases:
 //!
 //! ```text
 //! === a title
-//! lines of a configuration; without a `defaults` section of its own, PRELUDE stands before them
+//! configuration lines; PRELUDE is prepended unless they include a `defaults` section
 //! --- haproxy
-//! what HAProxy says: version, pid and closing lines left out
+//! HAProxy's output, without the version, PID and closing lines
 //! --- lb: why it differs
-//! what the parser says, where that is something else
+//! the parser's output, if it differs
 //! ```
 //!
-//! Where HAProxy 3.2 is at hand (`tests/oracle` at the top of the repository fetches it) the record is compared with it;
-//! `LB_DEMAND_TOOLS=1`: fails where it isn't.
-//! `LB_MESSAGES_RECORD=1` writes the answers anew and keeps the reasons; a difference without one gets `?`, which fails.
+//! If HAProxy 3.2 is installed (`tests/oracle` at the repository root fetches it), the recorded
+//! output is also compared with the real binary. With `LB_DEMAND_TOOLS=1`, a missing binary is a
+//! failure.
+//!
+//! `LB_MESSAGES_RECORD=1` re-records the outputs and keeps the reasons. A new difference gets the
+//! reason `?`, which fails the test.
 
 #[path = "../shared/oracle.rs"]
 mod oracle;
@@ -25,7 +29,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs, io};
 
-/// Timeouts, so that no case has to state them.
+/// A `defaults` section with timeouts, so that the cases need not set them.
 const PRELUDE: &str =
     "defaults\n    mode http\n    timeout client 5s\n    timeout connect 5s\n    timeout server 5s\n";
 
@@ -33,7 +37,7 @@ struct Case {
     title: String,
     text: String,
     haproxy: String,
-    /// The reason and the text.
+    /// Reason for the difference and the parser's output, if it differs from HAProxy's.
     lb: Option<(String, String)>,
 }
 
@@ -75,7 +79,7 @@ fn cases(path: &Path) -> Vec<Case> {
     text.split("=== ").skip(1).map(Case::read).collect()
 }
 
-/// A world without host names and files of its own.
+/// A `World` with a fixed environment in which no host name resolves.
 struct Still(SystemWorld);
 
 impl World for Still {
@@ -120,7 +124,7 @@ fn by_haproxy(program: &Path, folder: &Path, case: &Case) -> String {
     let closing =
         ["Error(s) found in configuration file", "Fatal errors found in", " version is ", "path to exec"];
     let said = String::from_utf8_lossy(&done.stderr).into_owned();
-    // Some messages end in an empty line.
+    // Some of HAProxy's messages end with an empty line.
     let lines =
         said.lines().filter(|line| !line.is_empty() && !closing.iter().any(|part| line.contains(part)));
     lines.map(|line| without_pid(line) + "\n").collect()
@@ -162,7 +166,7 @@ fn the_parser_says_what_is_written_down() {
                 None => ("", &case.haproxy),
             };
             let said = by_parser(&case);
-            // A difference that is gone is good; the next recording drops its reason.
+            // Matching HAProxy is also accepted; the next recording then drops the stale reason.
             let equal = said == *wanted || said == case.haproxy;
             if reason == "?" || !equal {
                 writeln!(wrong, "{}: {}\n{wanted}instead\n{said}", path.display(), case.title).unwrap();

@@ -1,10 +1,10 @@
-//! The configurations that are mutated.
+//! Loads the corpus of configurations to mutate.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{fs, io};
 
-/// A configuration and the folder with the files that it names.
+/// A configuration and the directory of the files that it references.
 pub(crate) struct Case {
     pub(crate) name: String,
     pub(crate) folder: PathBuf,
@@ -12,7 +12,7 @@ pub(crate) struct Case {
     pub(crate) environment: Vec<(String, String)>,
 }
 
-/// Copies the cases into a scratch folder, beside throw-away certificates (`../_pki`).
+/// Copies the cases into a scratch directory, next to generated test certificates (`../_pki`).
 pub(crate) fn load(corpus: &Path, scratch: &Path) -> Vec<Case> {
     let mut folders: Vec<PathBuf> =
         fs::read_dir(corpus.join("cases")).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -41,7 +41,8 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// `s0.pem` to `s3.pem` (certificate and key), `dir0/`, `dir1/`, `ca.pem`, `crl.pem`, `dh.pem`.
+/// Generates `s0.pem` to `s3.pem` (certificate and key), `dir0/`, `dir1/`, `ca.pem`, `crl.pem` and
+/// `dh.pem`.
 fn certificates(folder: &Path) {
     for name in ["dir0", "dir1"] {
         fs::create_dir_all(folder.join(name)).unwrap();

@@ -1,10 +1,14 @@
-//! One-word mutations of real configurations: does the parser judge them as HAProxy does?
+//! Differential test: mutates one word of a real configuration and checks that the parser and
+//! HAProxy agree on whether it is valid.
 //!
-//! `cargo test -p haproxy-cfg-parser --test mutation -- CORPUS [COUNT [SEED]]`, where CORPUS is a folder of cases,
-//! `cases/NAME/haproxy.cfg`, each with the files that it needs and maybe an `env` of `NAME=value` lines. The corpus is not part
-//! of the project; without it, or without haproxy, there is nothing to do. The same seed makes the same mutations.
+//! Run `cargo test -p haproxy-cfg-parser --test mutation -- CORPUS [COUNT
+//! [SEED]]`. CORPUS is a directory of cases, `cases/NAME/haproxy.cfg`, each with the files it
+//! references and an optional `env` file of `NAME=value` lines. The corpus is not part of the
+//! project; the test is skipped without it or without HAProxy. A given seed always produces the
+//! same mutations.
 //!
-//! Prints every difference with its reason, then totals. Fails below 97 % equal verdicts, or when a difference has no reason.
+//! Prints each difference with its reason, then the totals. Fails if fewer than 97 % of the
+//! verdicts agree or if a difference is unexplained.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod case;
@@ -19,11 +23,11 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::ExitCode;
 
-/// Parts of a thousand that must be equal.
+/// Minimum share of verdicts that must agree, per thousand.
 const WANTED: usize = 970;
 
 fn main() -> ExitCode {
-    // Other runners of tests ask for a list first; there is nothing in it.
+    // Some test runners first request the list of tests; this binary has none.
     if std::env::args().any(|word| word == "--list") {
         return ExitCode::SUCCESS;
     }

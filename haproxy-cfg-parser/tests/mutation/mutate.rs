@@ -1,16 +1,16 @@
-//! One word of one line, changed by chance.
+//! Randomly mutates one word of a configuration.
 
 /// A file with one word changed.
 pub(crate) struct Mutation {
     pub(crate) kind: &'static str,
-    /// From 1.
+    /// Number of the changed line, starting at 1.
     pub(crate) line: usize,
     pub(crate) before: String,
     pub(crate) after: String,
     pub(crate) text: String,
 }
 
-/// SplitMix64: small, and the same everywhere.
+/// SplitMix64 random number generator: small, and reproducible on every platform.
 pub(crate) struct Chance(pub(crate) u64);
 
 impl Chance {
@@ -22,13 +22,14 @@ impl Chance {
         z ^ (z >> 31)
     }
 
-    /// A number below `limit`, which is not zero.
+    /// Returns a random number below `limit`, which must not be zero.
     pub(crate) fn below(&mut self, limit: usize) -> usize {
         (self.next() % limit as u64) as usize
     }
 }
 
-/// Changes one word: misspelt, missing, extra and misplaced in turn.
+/// Mutates one random word. `turn` cycles through the kinds of mutation: misspelt, missing, extra
+/// and misplaced.
 pub(crate) fn mutate(text: &str, turn: usize, chance: &mut Chance) -> Mutation {
     let lines: Vec<&str> = text.split('\n').collect();
     let written: Vec<usize> = (0..lines.len())

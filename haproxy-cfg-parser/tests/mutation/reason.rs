@@ -1,8 +1,8 @@
-//! Why the verdicts of a file may differ.
+//! Known reasons why the parser and HAProxy disagree about a file.
 
 use crate::verdict::Verdict;
 
-/// A part of the alert of the side that rejects, and why the other accepts.
+/// Known differences, as (rejecting side, substring of its first alert, explanation).
 const REASONS: &[(Side, &str, &str)] = &[
     (Side::Oracle, "unable to stat SSL certificate", "certificates are read by the engine"),
     (Side::Oracle, "SPOE", "files of SPOE agents are not read: lb refuses the filter"),
@@ -36,13 +36,13 @@ const REASONS: &[(Side, &str, &str)] = &[
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Side {
-    /// haproxy rejects, with this text.
+    /// HAProxy rejects the file and the parser accepts it.
     Oracle,
-    /// The parser rejects, with this text.
+    /// The parser rejects the file and HAProxy accepts it.
     Parser,
 }
 
-/// The reason of a difference; none if it is a defect.
+/// Returns the known reason why the verdicts differ, or `None` if the difference is a bug.
 pub(crate) fn of(theirs: &Verdict, ours: &Verdict) -> Option<&'static str> {
     let (side, alerts) =
         if ours.accepted { (Side::Oracle, &theirs.alerts) } else { (Side::Parser, &ours.alerts) };

@@ -1,4 +1,4 @@
-//! What haproxy and the parser say about a file.
+//! Checks a configuration with HAProxy and with the parser.
 
 use crate::case::Case;
 use haproxy_cfg_parser::{Severity, Source, SystemWorld, World, parse, raw};
@@ -7,7 +7,7 @@ use std::path::Path;
 use std::process::Command;
 use std::{fs, io};
 
-/// Whether a file is accepted, and the alerts.
+/// Result of checking a configuration: whether it is accepted, and the alerts.
 pub(crate) struct Verdict {
     pub(crate) accepted: bool,
     pub(crate) alerts: Vec<String>,
@@ -22,7 +22,7 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// What haproxy says. A file without listeners (status 2) is a good file.
+/// Checks `text` with `haproxy -c`. A file without listeners (exit status 2) counts as accepted.
 pub(crate) fn by_oracle(program: &Path, case: &Case, text: &str) -> Verdict {
     fs::write(case.folder.join("haproxy.cfg"), text).unwrap();
     let done = Command::new(program)
@@ -38,7 +38,7 @@ pub(crate) fn by_oracle(program: &Path, case: &Case, text: &str) -> Verdict {
     Verdict { accepted: matches!(done.status.code(), Some(0 | 2)), alerts }
 }
 
-/// What the parser says.
+/// Checks `text` with the parser.
 pub(crate) fn by_parser(case: &Case, text: &str) -> Verdict {
     let world = CaseWorld { case, system: SystemWorld { resolve: true, ..SystemWorld::default() } };
     let (_, diagnostics) = parse(&[Source::new("haproxy.cfg", text)], &world);
@@ -47,7 +47,7 @@ pub(crate) fn by_parser(case: &Case, text: &str) -> Verdict {
     Verdict { accepted: alerts.is_empty(), alerts }
 }
 
-/// The case's folder and environment.
+/// A `World` that resolves paths in the case's directory and uses the case's environment.
 struct CaseWorld<'a> {
     case: &'a Case,
     system: SystemWorld,

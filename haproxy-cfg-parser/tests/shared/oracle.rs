@@ -1,9 +1,11 @@
-//! HAProxy 3.2, which decides what the parser is to say: the script `tests/oracle` of the repository fetches it.
+//! Locates HAProxy 3.2, the reference for the parser's diagnostics. The repository's `tests/oracle`
+//! script fetches it.
 
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
-/// The program that `HAPROXY_PROGRAM` names, else that of the folder `LB_ORACLE`, else that of `target/oracle`; none if it isn't there.
+/// Returns the path of the HAProxy binary, if it exists: `HAPROXY_PROGRAM` if set, otherwise
+/// `bin/haproxy` under `LB_ORACLE` or `target/oracle`.
 pub(crate) fn program() -> Option<PathBuf> {
     let folder = || {
         let usual = || Path::new(env!("CARGO_MANIFEST_DIR")).join("../target/oracle");
