@@ -20,7 +20,7 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    /// Creates a client that presents the certificate in `pem` and verifies nothing.
+    /// Creates a client that presents the certificate in `pem` and does not verify the server.
     pub(crate) fn new(pem: Option<&Path>) -> Self {
         let mut context = SslContext::builder(SslMethod::tls_client()).unwrap();
         if let Some(pem) = pem {

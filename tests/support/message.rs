@@ -7,7 +7,7 @@ pub(crate) struct Message {
     pub(crate) method: String,
     pub(crate) target: String,
     pub(crate) status: u16,
-    /// Names are in lower case.
+    /// Header fields, with lower-case names.
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 use tokio::runtime::Runtime;
 
-/// Upper bound for anything that a test waits for.
+/// Timeout for every wait.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(90);
 
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| {

@@ -1,4 +1,4 @@
-//! A server that answers with a closure's bytes, over HTTP/1.1 or clear-text HTTP/2.
+//! An HTTP/1.1 and cleartext HTTP/2 server whose responses come from a closure.
 
 use super::RUNTIME;
 use super::message::Message;
@@ -13,7 +13,7 @@ type Handler = Arc<dyn Fn(&Message) -> Vec<u8> + Send + Sync>;
 
 pub(crate) struct Origin {
     pub(crate) address: SocketAddr,
-    /// The requests of each connection, in the order of accept.
+    /// Requests received on each connection, in accept order.
     connections: Arc<Mutex<Vec<Vec<Message>>>>,
     is_stopped: Arc<AtomicBool>,
 }

@@ -71,7 +71,7 @@ fn time(offset: i64) -> Vec<u8> {
 }
 
 impl Ca {
-    /// Creates an authority with the common name "ca" and writes its certificate to `file`.
+    /// Creates a CA with the common name "ca" and writes its certificate to `file`.
     pub(crate) fn new(directory: &Path, file: &str) -> Self {
         let (mut builder, key) = template("ca", 1);
         builder.append_extension(BasicConstraints::new().critical().ca().build().unwrap()).unwrap();

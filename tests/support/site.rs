@@ -14,7 +14,7 @@ pub(crate) struct Site {
     proxy: Option<Proxy>,
     directory: TempDir,
     pub(crate) program: PathBuf,
-    /// What `<0>` to `<3>` stand for in a configuration.
+    /// Addresses that replace `<0>` to `<3>` in a configuration.
     pub(crate) at: [SocketAddr; 4],
 }
 

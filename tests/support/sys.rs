@@ -1,4 +1,4 @@
-//! The one OpenSSL call of the tests that has no safe wrapper.
+//! The only OpenSSL call in the tests that has no safe wrapper.
 #![allow(unsafe_code)]
 
 use openssl::ssl::{Ssl, SslSession};

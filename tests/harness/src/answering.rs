@@ -1,4 +1,4 @@
-//! A server that has but one thing to say.
+//! An HTTP server with a fixed response.
 
 use crate::loopback;
 use std::io::{self, Read as _, Write as _};
@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-/// Answers each request with `ok`, for as long as the test lives, and keeps connections.
+/// A keep-alive server that responds `ok` to every request until the test exits.
 #[derive(Clone, Debug)]
 pub struct Answering {
     address: SocketAddr,
@@ -15,10 +15,10 @@ pub struct Answering {
 }
 
 impl Answering {
-    /// One on a port of its own.
+    /// Starts a server on a free port.
     ///
     /// # Errors
-    /// The system's.
+    /// Fails if the socket cannot be bound.
     pub fn start() -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(loopback::own_address(), 0))?;
         let address = listener.local_addr()?;
@@ -33,13 +33,13 @@ impl Answering {
         Ok(Self { address, accepted })
     }
 
-    /// Where it is.
+    /// Returns the listening address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Connections that it has accepted.
+    /// Returns the number of connections accepted so far.
     #[must_use]
     pub fn accepted(&self) -> usize {
         self.accepted.load(Ordering::Relaxed)

@@ -1,43 +1,44 @@
-//! A plain HTTP client: one request on a connection of its own, and the answer in parts.
+//! A minimal HTTP client that sends one request per connection and parses the response.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
 use std::time::Duration;
 
-/// How long each step may take.
+/// Timeout for connecting and for each read and write.
 const LIMIT: Duration = Duration::from_secs(15);
 
-/// What came back.
+/// A parsed HTTP response.
 #[derive(Debug, Clone)]
 pub struct Answer {
     /// The status code.
     pub status: u16,
-    /// Names, in small letters, and values, in order.
+    /// Lower-case header names and their values, in order.
     pub headers: Vec<(String, String)>,
-    /// The body, as it came.
+    /// The raw body, without transfer decoding.
     pub body: Vec<u8>,
 }
 
 impl Answer {
-    /// The first value of this header.
+    /// Returns the first value of the header `name`, which must be in lower case.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(known, _)| known == name).map(|(_, value)| value.as_str())
     }
 
-    /// Whether the body is as long as the head says.
+    /// Returns whether the body length matches `Content-Length`.
     fn is_complete(&self) -> bool {
         self.header("content-length").and_then(|length| length.parse().ok()) == Some(self.body.len())
     }
 
-    /// The body, where it is text.
+    /// Returns the body as lossy UTF-8.
     #[must_use]
     pub fn text(&self) -> String {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 }
 
-/// Asks for `/` once; the body of the answer, if it is a 200 and each step takes no longer than this.
+/// Sends `GET /` and returns the body if the status is 200 and neither the connect nor a read times
+/// out.
 #[must_use]
 pub fn glance(at: SocketAddr, patience: Duration) -> Option<String> {
     let mut stream = TcpStream::connect_timeout(&at, patience).ok()?;
@@ -49,11 +50,11 @@ pub fn glance(at: SocketAddr, patience: Duration) -> Option<String> {
     head.starts_with("HTTP/1.1 200 ").then(|| body.to_owned())
 }
 
-/// Asks `METHOD PATH`, with these headers (each `Name: value`) and this body, and reads the answer: to its length, or until
-/// the server closes.
+/// Sends `request` (`METHOD PATH`) with `headers` (each `Name: value`) and `body`, and reads the
+/// response up to its `Content-Length` or EOF.
 ///
 /// # Errors
-/// What the connection gives, and that the answer is no HTTP.
+/// Fails on an I/O error or if the response is not valid HTTP.
 pub fn ask(addr: SocketAddr, request: &str, headers: &[&str], body: &str) -> io::Result<Answer> {
     let mut stream = TcpStream::connect_timeout(&addr, LIMIT)?;
     stream.set_read_timeout(Some(LIMIT))?;
@@ -65,7 +66,7 @@ pub fn ask(addr: SocketAddr, request: &str, headers: &[&str], body: &str) -> io:
         "{request} HTTP/1.1\r\nHost: {addr}\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
     )?;
     let (mut bytes, mut buffer) = (Vec::new(), [0; 16 << 10]);
-    // Some servers do not close when they are asked to.
+    // Some servers ignore `Connection: close`, so do not rely on EOF.
     while !parse(&bytes).is_some_and(|answer| answer.is_complete()) {
         match stream.read(&mut buffer)? {
             0 => break,

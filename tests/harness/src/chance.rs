@@ -1,21 +1,21 @@
-//! Numbers by chance that a seed brings back.
+//! Seeded, reproducible pseudo-random numbers.
 
-/// A row of numbers, the same for the same seed (xorshift).
+/// A xorshift pseudo-random number generator.
 #[derive(Clone, Debug)]
 pub struct Chance(u64);
 
 impl Chance {
-    /// The row of this seed. Neighbouring seeds have rows that have nothing in common.
+    /// Creates a generator from `seed`. Adjacent seeds produce unrelated sequences.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        // The finaliser of splitmix64; xorshift must not begin with zero.
+        // Mix the seed with the splitmix64 finaliser. The xorshift state must not be zero.
         let mut mixed = seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         Self((mixed ^ (mixed >> 31)).max(1))
     }
 
-    /// A number below `limit`; 0 where that is 0.
+    /// Returns a number below `limit`, or 0 if `limit` is 0.
     pub fn below(&mut self, limit: usize) -> usize {
         self.0 ^= self.0 << 13;
         self.0 ^= self.0 >> 7;
@@ -23,12 +23,12 @@ impl Chance {
         usize::try_from((self.0 >> 16) % limit.max(1) as u64).unwrap_or(0)
     }
 
-    /// True once in so many times.
+    /// Returns true with probability `1 / times`.
     pub fn once_in(&mut self, times: usize) -> bool {
         self.below(times) == 0
     }
 
-    /// Any of the given things.
+    /// Returns a random element of `choices`.
     pub fn of<T: Copy>(&mut self, choices: &[T]) -> T {
         choices[self.below(choices.len())]
     }

@@ -1,4 +1,5 @@
-//! A client that knows nothing of HTTP: it sends what it is told to, when it is told to.
+//! A raw TCP client with no knowledge of HTTP, so that tests control the exact bytes and their
+//! timing.
 
 use crate::{End, Heard, connection::Connection};
 use std::{
@@ -8,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-/// How long connecting may take.
+/// Timeout for connecting.
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// One connection to the program under test, closed when dropped.
@@ -16,34 +17,35 @@ const LIMIT: Duration = Duration::from_secs(5);
 pub struct Client(Connection);
 
 impl Client {
-    /// Connects, within five seconds, and begins to record what comes.
+    /// Connects with a five-second timeout and starts recording incoming data.
     ///
     /// # Errors
-    /// What the connection attempt gives.
+    /// Fails if the connection cannot be established.
     pub fn connect(addr: SocketAddr) -> io::Result<Self> {
         Ok(Self(Connection::new(TcpStream::connect_timeout(&addr, LIMIT)?)?))
     }
 
-    /// Our own end of the connection.
+    /// Returns the local address of the connection.
     ///
     /// # Errors
-    /// What getsockname gives.
+    /// Fails if `getsockname` fails.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.stream.local_addr()
     }
 
-    /// Sends these bytes, in one write if the socket takes them.
+    /// Sends `bytes`, in a single write if the socket buffer allows.
     ///
     /// # Errors
-    /// What the write gives, among it that the other side has closed, or has not read for five seconds.
+    /// Fails if the write fails, for example because the peer has closed or has not read for five
+    /// seconds.
     pub fn send(&self, bytes: &[u8]) -> io::Result<()> {
         self.0.send(bytes)
     }
 
-    /// Sends the bytes one by one, each in its own segment, `pause` apart.
+    /// Sends one byte per TCP segment, with `pause` between them.
     ///
     /// # Errors
-    /// As [`send`](Self::send).
+    /// See [`send`](Self::send).
     pub fn drip(&self, bytes: &[u8], pause: Duration) -> io::Result<()> {
         for byte in bytes {
             self.send(std::slice::from_ref(byte))?;
@@ -52,32 +54,33 @@ impl Client {
         Ok(())
     }
 
-    /// Says that no more will be sent, and goes on listening.
+    /// Shuts down the write side and continues recording.
     ///
     /// # Errors
-    /// What shutdown gives.
+    /// Fails if `shutdown` fails.
     pub fn half_close(&self) -> io::Result<()> {
         self.0.half_close()
     }
 
-    /// Ends the connection with a reset; returns what came until then.
+    /// Resets the connection and returns the data received until then.
     pub fn reset(self) -> Heard {
         self.0.reset()
     }
 
-    /// What came so far.
+    /// Returns the data received so far.
     #[must_use]
     pub fn heard(&self) -> Heard {
         self.0.ear.now()
     }
 
-    /// Waits until `condition` holds for what came, for at most `limit`; says whether it does.
+    /// Waits up to `limit` for the received data to satisfy `condition`. Returns whether it did.
     #[must_use]
     pub fn wait_for(&self, condition: impl Fn(&Heard) -> bool, limit: Duration) -> bool {
         self.0.ear.wait_for(condition, limit)
     }
 
-    /// Waits until these bytes came, behind the first `from` ones, for at most `limit`; the place behind them.
+    /// Waits up to `limit` for `bytes` to arrive at or after offset `from`. Returns the offset just
+    /// past them.
     #[must_use]
     pub fn wait_bytes(&self, from: usize, bytes: &[u8], limit: Duration) -> Option<usize> {
         let find = |heard: &Heard| {
@@ -88,14 +91,16 @@ impl Client {
         find(&self.heard())
     }
 
-    /// Waits until the other side has closed or reset, for at most `limit`; what came until then.
+    /// Waits up to `limit` for the peer to close or reset the connection. Returns the data
+    /// received.
     #[must_use]
     pub fn wait_end(&self, limit: Duration) -> Heard {
         self.0.ear.wait_for(|heard| heard.end != End::Open, limit);
         self.heard()
     }
 
-    /// Waits until the end, or until nothing has come for `quiet`, for at most `limit`; what came until then.
+    /// Waits up to `limit` for the connection to end or be idle for `quiet`. Returns the data
+    /// received.
     #[must_use]
     pub fn wait_quiet(&self, quiet: Duration, limit: Duration) -> Heard {
         self.0.ear.wait_quiet(quiet, limit)

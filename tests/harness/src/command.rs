@@ -1,4 +1,4 @@
-//! The runtime API of a proxy: one line, and what is answered.
+//! A client for the proxy's runtime API.
 
 use std::io::{self, Read as _, Write as _};
 use std::net::Shutdown;
@@ -6,10 +6,11 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// What a socket answers to a line, with the empty line at its end, if each step takes no longer than this.
+/// Sends one command to the runtime API socket and returns the response, including its final blank
+/// line. The timeout applies to each read and write.
 ///
 /// # Errors
-/// What the connection gives.
+/// Fails on an I/O error or timeout.
 pub fn command(socket: &Path, line: &str, patience: Duration) -> io::Result<String> {
     let mut stream = UnixStream::connect(socket)?;
     stream.set_read_timeout(Some(patience))?;

@@ -1,4 +1,4 @@
-//! One connection with its recorder: what client and server have in common.
+//! A TCP connection that records incoming data, used by both the test client and the test server.
 
 use crate::{Heard, heard::Ear};
 use nix::sys::socket::{setsockopt, sockopt::Linger};
@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-/// How long one write may take.
+/// Timeout for a single write.
 const WRITE_LIMIT: Duration = Duration::from_secs(5);
 
 /// A connection whose incoming bytes are recorded on a thread; closed when dropped.
@@ -38,12 +38,13 @@ impl Connection {
         self.stream.shutdown(Shutdown::Write)
     }
 
-    /// Ends the connection with a reset; returns what was heard until then.
+    /// Resets the connection and returns the data received until then.
     pub(crate) fn reset(mut self) -> Heard {
         let heard = self.ear.now();
         let _ = setsockopt(&*self.stream, Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
-        // The recorder's hold on the socket must be gone for the close to be one; shutting the reading half wakes
-        // it and puts nothing on the wire. Not so the `Both` of drop, which would send a FIN first.
+        // The socket only closes once the recorder thread drops its reference. Shutting down the
+        // read side wakes that thread without sending anything, whereas `Shutdown::Both` would send
+        // a FIN first.
         let _ = self.stream.shutdown(Shutdown::Read);
         if let Some(listener) = self.listener.take() {
             let _ = listener.join();
@@ -54,7 +55,8 @@ impl Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // Wakes the recorder, if it still listens; else the connection was reset and closes with the socket.
+        // Wake the recorder thread. If it has been joined, the connection is being reset and must
+        // not send a FIN.
         if self.listener.is_some() {
             let _ = self.stream.shutdown(Shutdown::Both);
         }

@@ -1,4 +1,4 @@
-//! What a process and its descendants have used, read from `/proc` (proc(5)).
+//! CPU and memory usage of a process and its descendants, read from `/proc` (see proc(5)).
 
 use std::fs;
 use std::io;
@@ -8,36 +8,38 @@ use std::time::Duration;
 /// The unit of CPU times in `/proc/PID/stat`: `USER_HZ` is 100 on every Linux that Debian runs on.
 const TICK: Duration = Duration::from_millis(10);
 
-/// CPU time since the start of each process, and memory at this moment.
+/// Cumulative CPU time and current resident memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// Time in user mode. The split between user and system is sampled by the kernel, the sum is exact to 10 ms.
+    /// CPU time in user mode. The kernel samples the split between user and system time; their sum
+    /// is accurate to 10 ms.
     pub user: Duration,
-    /// Time in the kernel.
+    /// CPU time in kernel mode.
     pub system: Duration,
     /// Resident memory in bytes; a page that two processes share counts twice.
     pub resident: u64,
 }
 
 impl Usage {
-    /// User and system time together.
+    /// Returns the sum of user and system time.
     pub fn total(&self) -> Duration {
         self.user + self.system
     }
 
-    /// Of one process with all its threads.
+    /// Returns the usage of one process, including all its threads.
     ///
     /// # Errors
-    /// When there is no such process.
+    /// Fails if the process does not exist.
     pub fn of(pid: u32) -> io::Result<Usage> {
         let (_, usage) = read(pid)?;
         Ok(usage)
     }
 
-    /// Of a process and all its descendants, such as a monitor and its workers.
+    /// Returns the combined usage of a process and its descendants, such as a monitor and its
+    /// workers.
     ///
     /// # Errors
-    /// When the process itself is gone; descendants that end meanwhile are left out.
+    /// Fails if the process does not exist. Descendants that exit during the scan are omitted.
     pub fn of_tree(pid: u32) -> io::Result<Usage> {
         let mut sum = Usage::of(pid)?;
         let all = processes()?;
@@ -60,24 +62,25 @@ impl AddAssign for Usage {
     }
 }
 
-/// Every process as (pid, parent, usage).
+/// Returns the PID, parent PID and usage of every process.
 fn processes() -> io::Result<Vec<(u32, u32, Usage)>> {
     let pids = fs::read_dir("/proc")?.flatten().filter_map(|entry| entry.file_name().to_str()?.parse().ok());
     Ok(pids.filter_map(|pid| read(pid).ok().map(|(parent, usage)| (pid, parent, usage))).collect())
 }
 
-/// The parent and usage of one process.
+/// Returns the parent PID and usage of one process.
 fn read(pid: u32) -> io::Result<(u32, Usage)> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
     let malformed = || io::Error::other(format!("/proc/{pid}/stat has an unknown shape: {stat}"));
     let (parent, user, system) = parse_stat(&stat).ok_or_else(malformed)?;
-    // A process that has ended but isn't waited for has no memory line.
+    // A zombie process has no `VmRSS` line.
     let resident = parse_resident(&status).unwrap_or(0);
     Ok((parent, Usage { user, system, resident }))
 }
 
-/// (parent, user, system) of a line of `/proc/PID/stat`. The name in parentheses may hold anything.
+/// Parses the parent PID, user time and system time from `/proc/PID/stat`. The process name in
+/// parentheses may contain any character.
 fn parse_stat(stat: &str) -> Option<(u32, Duration, Duration)> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_ascii_whitespace();
@@ -87,7 +90,7 @@ fn parse_stat(stat: &str) -> Option<(u32, Duration, Duration)> {
     Some((parent, TICK * user, TICK * system))
 }
 
-/// Bytes of the `VmRSS` line of `/proc/PID/status`.
+/// Parses the `VmRSS` line of `/proc/PID/status` into bytes.
 fn parse_resident(status: &str) -> Option<u64> {
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
     let kibibytes: u64 = line.trim().strip_suffix("kB")?.trim().parse().ok()?;

@@ -1,43 +1,46 @@
-//! Programs that the outside suites run: of the system's Debian packages, and HAProxy and vtest of `tests/oracle`.
+//! External programs used by the integration tests: Debian packages, plus HAProxy and vtest from
+//! `tests/oracle`.
 //!
-//! A test whose program is absent is skipped, or fails under `LB_DEMAND_TOOLS=1`, which `.ci/run` sets.
+//! A test whose program is missing is skipped, or fails under `LB_DEMAND_TOOLS=1`, which `.ci/run`
+//! sets.
 
 use crate::oracle;
 use std::env;
 use std::path::PathBuf;
 
-/// A program and what has it.
+/// An external program and the package that provides it.
 #[derive(Clone, Copy, Debug)]
 pub struct Tool {
-    /// The file name, looked for in `PATH` and the system's `sbin` folders; the oracle's in its own.
+    /// File name of the binary. Searched for in `PATH` and the `sbin` directories, or in
+    /// `target/oracle` for programs that `tests/oracle` fetches.
     pub program: &'static str,
     /// The package to `apt-get install`, or [`oracle::SCRIPT`].
     pub package: &'static str,
 }
 
-/// The proxy whose answers are right.
+/// HAProxy, the reference implementation.
 pub const HAPROXY: Tool = Tool { program: "haproxy", package: oracle::SCRIPT };
 /// The runner of `.vtc` files.
 pub const VTEST: Tool = Tool { program: "vtest", package: oracle::SCRIPT };
-/// The web server behind the proxies, and a proxy to compare with.
+/// nginx, used as a backend server and as a proxy to compare with.
 pub const NGINX: Tool = Tool { program: "nginx", package: "nginx-light" };
-/// Counts instructions.
+/// Valgrind, used to count instructions.
 pub const VALGRIND: Tool = Tool { program: "valgrind", package: "valgrind" };
-/// The load.
+/// HTTP/1 load generator.
 pub const WRK: Tool = Tool { program: "wrk", package: "wrk" };
-/// The load by HTTP/2.
+/// HTTP/2 load generator.
 pub const H2LOAD: Tool = Tool { program: "h2load", package: "nghttp2-client" };
-/// The server that scrapes metrics, and its tool that checks them.
+/// The Prometheus server, which scrapes metrics.
 pub const PROMETHEUS: Tool = Tool { program: "prometheus", package: "prometheus" };
-/// See [`PROMETHEUS`].
+/// Prometheus's linter for metrics.
 pub const PROMTOOL: Tool = Tool { program: "promtool", package: "prometheus" };
-/// PostgreSQL's client.
+/// PostgreSQL's command-line client.
 pub const PSQL: Tool = Tool { program: "psql", package: "postgresql-client" };
-/// Asks whether a PostgreSQL server is ready.
+/// PostgreSQL's readiness probe.
 pub const PG_ISREADY: Tool = Tool { program: "pg_isready", package: "postgresql-client" };
-/// A browser.
+/// Browser for the end-to-end tests.
 pub const CHROMIUM: Tool = Tool { program: "chromium", package: "chromium" };
-/// What drives it.
+/// WebDriver server for Chromium.
 pub const CHROMEDRIVER: Tool = Tool { program: "chromedriver", package: "chromium-driver" };
 
 /// Creates network namespaces and interfaces.
@@ -53,7 +56,7 @@ impl Tool {
     pub fn require(self) -> Option<PathBuf> {
         require_all([self]).map(|[path]| path)
     }
-    /// Where the program is, or nothing when it isn't installed.
+    /// Returns the program's path, or `None` if it is not installed.
     pub fn find(self) -> Option<PathBuf> {
         if self.package == oracle::SCRIPT {
             return Some(oracle::folder().join("bin").join(self.program)).filter(|file| file.is_file());
@@ -66,7 +69,7 @@ impl Tool {
     }
 }
 
-/// Whether a missing tool is a failure (`LB_DEMAND_TOOLS=1`) and not a reason to skip.
+/// Returns whether a missing tool fails the test instead of skipping it (`LB_DEMAND_TOOLS=1`).
 pub fn demanded() -> bool {
     env::var_os("LB_DEMAND_TOOLS").is_some_and(|value| value == "1")
 }
@@ -77,10 +80,10 @@ pub fn require_all<const N: usize>(tools: [Tool; N]) -> Option<[PathBuf; N]> {
     find_all(tools).map_err(crate::skip::missing_tool).ok()
 }
 
-/// Finds all of `tools`, or says in one sentence which are missing and how to get them.
+/// Returns the paths of all `tools`.
 ///
 /// # Errors
-/// The sentence, when at least one is missing.
+/// Returns a message that names the missing tools and how to install them.
 pub fn find_all<const N: usize>(tools: [Tool; N]) -> Result<[PathBuf; N], String> {
     let found = tools.map(Tool::find);
     let missing: Vec<Tool> =

@@ -1,22 +1,23 @@
-//! Bytes as text that a human can read and edit, and back.
+//! Converts between bytes and readable, editable text.
 //!
-//! Printable ASCII stands for itself; the rest is `\r`, `\n`, `\t`, `\\` or `\xNN`. `\(TEXT*N)` is TEXT, itself
-//! escaped, N times over; [`encode`] writes a run of one letter or digit so, from [`RUN`] bytes on.
+//! Printable ASCII is unchanged; other bytes become `\r`, `\n`, `\t`, `\\` or `\xNN`. `\(TEXT*N)`
+//! means the escaped `TEXT` repeated `N` times; [`encode`] uses it for runs of at least [`RUN`]
+//! identical letters or digits.
 
 use std::fmt::Write;
 
-/// The length from which [`encode`] shortens a run of one letter or digit to `\(c*N)`.
+/// Minimum length of a run of one letter or digit that [`encode`] shortens to `\(c*N)`.
 pub const RUN: usize = 40;
 
-/// The number of equal lines from which [`encode_lines`] shortens them to one.
+/// Minimum number of identical lines that [`encode_lines`] collapses into one.
 pub const SAME_LINES: usize = 4;
 
-/// The most bytes that one escaped text may stand for.
+/// Maximum decoded size of one `\(TEXT*N)` repetition.
 const LIMIT: usize = 16 << 20;
 
-/// Writes bytes as one line of text.
+/// Encodes bytes as one line of text.
 ///
-/// A space at the end is written `\x20`, so that no editor strips it.
+/// A trailing space becomes `\x20`, so that editors do not strip it.
 #[must_use]
 pub fn encode(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
@@ -45,8 +46,8 @@ pub fn encode(bytes: &[u8]) -> String {
     text
 }
 
-/// Writes bytes as lines of text, each ending behind a line feed of the bytes; equal lines that follow each other,
-/// from [`SAME_LINES`] on, become one `\(LINE*N)`.
+/// Encodes bytes as lines of text, splitting after each line feed. At least [`SAME_LINES`]
+/// identical consecutive lines collapse into one `\(LINE*N)`.
 #[must_use]
 pub fn encode_lines(bytes: &[u8]) -> Vec<String> {
     let lines: Vec<String> = bytes.split_inclusive(|&b| b == b'\n').map(encode).collect();
@@ -62,10 +63,10 @@ pub fn encode_lines(bytes: &[u8]) -> Vec<String> {
         .collect()
 }
 
-/// Reads the bytes that `text` stands for.
+/// Decodes escaped `text` into bytes.
 ///
 /// # Errors
-/// Says which escape is not one of those above.
+/// Returns a message that names the invalid escape sequence.
 pub fn decode(text: &str) -> Result<Vec<u8>, String> {
     let mut bytes = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -77,7 +78,8 @@ pub fn decode(text: &str) -> Result<Vec<u8>, String> {
     Ok(bytes)
 }
 
-/// Reads the escape whose backslash was just passed; returns the text behind it.
+/// Decodes the escape sequence at the start of `text`, which follows a backslash. Returns the
+/// remaining text.
 fn decode_one<'a>(text: &'a str, bytes: &mut Vec<u8>) -> Result<&'a str, String> {
     let bad = || {
         format!(

@@ -1,15 +1,17 @@
-//! How long one HTTP/1 message is: just enough for a server to know when a request has come whole.
+//! Minimal HTTP/1 message framing (RFC 9112 section 6), enough for a test server to detect the end
+//! of a request.
 //!
-//! This is no judge of syntax: it is meant for what a proxy sends, which is clear, and takes the first framing
-//! header it finds. RFC 9112, section 6.
+//! It does not validate syntax: it expects unambiguous output from a proxy and uses the first
+//! framing header it finds.
 
-/// The length of the head, its empty line included; nothing while it is not complete.
+/// Returns the length of the head including its final blank line, or `None` if it is incomplete.
 #[must_use]
 pub fn head_len(bytes: &[u8]) -> Option<usize> {
     find(bytes, b"\r\n\r\n").map(|at| at + 4)
 }
 
-/// The length of the request at the start of `bytes`, head and body; nothing while it is not complete.
+/// Returns the length of the request at the start of `bytes`, including its body, or `None` if it
+/// is incomplete.
 #[must_use]
 pub fn request_len(bytes: &[u8]) -> Option<usize> {
     let head = head_len(bytes)?;
@@ -21,7 +23,8 @@ pub fn request_len(bytes: &[u8]) -> Option<usize> {
     (body.len() >= length).then(|| head + length)
 }
 
-/// The length of the chunked body at the start of `body`, trailers included; nothing while it is not complete.
+/// Returns the length of the chunked body at the start of `body`, including trailers, or `None` if
+/// it is incomplete.
 #[must_use]
 pub fn chunked_len(body: &[u8]) -> Option<usize> {
     let mut at = 0;
@@ -37,7 +40,8 @@ pub fn chunked_len(body: &[u8]) -> Option<usize> {
     }
 }
 
-/// The data of a chunked body without trailers; nothing if it is not one, whole and alone.
+/// Decodes a chunked body. Returns `None` unless `body` is exactly one complete chunked body
+/// without trailers.
 #[must_use]
 pub fn unchunked(body: &[u8]) -> Option<Vec<u8>> {
     let (mut rest, mut data) = (body, Vec::new());
@@ -56,7 +60,7 @@ pub fn unchunked(body: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// The value of the first header of this name (given in lower case), without the space around it.
+/// Returns the trimmed value of the first header called `name`.
 fn header<'a>(head: &'a [u8], name: &[u8]) -> Option<&'a [u8]> {
     head.split(|&b| b == b'\n').skip(1).find_map(|line| {
         let colon = line.iter().position(|&b| b == b':')?;

@@ -1,4 +1,4 @@
-//! What one side of a connection heard from the other, recorded by a thread of its own.
+//! Records the data received on a connection, on a background thread.
 
 use std::{
     io::{self, Read},
@@ -8,36 +8,36 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The most bytes that are kept of one connection; the rest is read and dropped.
+/// Maximum bytes recorded per connection. Further data is read and discarded.
 const KEEP: usize = 64 << 20;
 
-/// How a connection stands, seen from the side that listens to it.
+/// State of the peer's side of a connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
 pub enum End {
-    /// The other side has ended nothing.
+    /// The peer has not closed the connection.
     #[default]
     Open,
-    /// The other side has closed it, or its half of it.
+    /// The peer has closed the connection or shut down its write side.
     Closed,
-    /// The other side has reset it.
+    /// The peer has reset the connection.
     Reset,
 }
 
-/// The bytes that came so far, and whether more may come.
+/// The data received on a connection so far, and whether the peer has closed it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Heard {
-    /// All bytes, in order.
+    /// All bytes received, in order.
     pub bytes: Vec<u8>,
-    /// How the other side's half of the connection stands.
+    /// State of the peer's side of the connection.
     pub end: End,
 }
 
-/// A recorder of one connection; clones share it.
+/// Records the data received on one connection. Clones share the recording.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Ear(Arc<(Mutex<Heard>, Condvar)>);
 
 impl Ear {
-    /// Listens to `stream` on a thread that ends when the other side does, or when the stream is shut down.
+    /// Spawns a thread that records `stream` until the peer closes it or it is shut down locally.
     pub(crate) fn listen(stream: Arc<TcpStream>) -> io::Result<(Self, JoinHandle<()>)> {
         let ear = Self::default();
         let record = ear.clone();
@@ -67,12 +67,12 @@ impl Ear {
         self.0.1.notify_all();
     }
 
-    /// What was heard so far.
+    /// Returns a snapshot of the data received so far.
     pub(crate) fn now(&self) -> Heard {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until `condition` holds, for at most `limit`; says whether it does.
+    /// Waits up to `limit` for `condition` to hold. Returns whether it did.
     pub(crate) fn wait_for(&self, condition: impl Fn(&Heard) -> bool, limit: Duration) -> bool {
         let guard = self.0.0.lock().unwrap_or_else(PoisonError::into_inner);
         let (guard, _) = self
@@ -83,7 +83,7 @@ impl Ear {
         condition(&guard)
     }
 
-    /// Waits until the end, or until nothing has come for `quiet`, for at most `limit`.
+    /// Waits up to `limit` for the connection to end or be idle for `quiet`.
     pub(crate) fn wait_quiet(&self, quiet: Duration, limit: Duration) -> Heard {
         let deadline = Instant::now() + limit;
         let mut seen = self.now();

@@ -1,35 +1,37 @@
-//! The fields of a line of `option httplog`.
+//! Parser for `option httplog` lines.
 
-/// One line of `option httplog` (manual 8.2.3), the parts that do not change from run to run.
+/// The main fields of an `option httplog` line (HAProxy manual section 8.2.3).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HttpLog {
-    /// Name of the frontend, with a `~` where it was reached by TLS.
+    /// Frontend name, followed by `~` for a TLS connection.
     pub frontend: String,
     /// Name of the backend.
     pub backend: String,
     /// Name of the server, or `<NOSRV>`, `<STATS>`.
     pub server: String,
-    /// The five timers, `TR/Tw/Tc/Tr/Ta`, as written.
+    /// The five timers, `TR/Tw/Tc/Tr/Ta`, unparsed.
     pub timers: String,
-    /// Status of the response, `-1` where there was none.
+    /// Response status code, or `-1` if there was no response.
     pub status: String,
     /// Bytes sent to the client.
     pub bytes: String,
-    /// The four letters of how the session ended (manual 8.5).
+    /// The four-character termination state (HAProxy manual section 8.5).
     pub termination: String,
     /// The connection counters, `actconn/feconn/beconn/srv_conn/retries`.
     pub connections: String,
-    /// What is between counters and request, captured headers: ` {..} {..} `, else one space.
+    /// Captured headers, as in ` {..} {..} `, or a single space if there are none.
     pub captures: String,
     /// The request line, as logged between the quotes.
     pub request: String,
 }
 
 impl HttpLog {
-    /// Reads a message as it came to the log target, whatever its syslog header; nothing if it isn't of this format.
+    /// Parses a log message with any syslog header. Returns `None` if it is not in the HTTP log
+    /// format.
     #[must_use]
     pub fn parse(line: &str) -> Option<Self> {
-        // The accept date is the first bracket that is followed by frontend, backend/server and the timers.
+        // The accept date is the first bracketed field followed by the frontend, backend/server and
+        // timers.
         line.match_indices("] ").find_map(|(at, _)| Self::parse_behind_date(&line[at + 2..]))
     }
 

@@ -1,4 +1,4 @@
-//! Starting and stopping a program: a proxy, or a server behind it.
+//! Starts and stops proxy and backend server processes.
 
 use crate::eventually;
 use nix::{
@@ -18,34 +18,35 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// How long a program may take to listen.
+/// Time allowed for a process to start listening.
 const START_LIMIT: Duration = Duration::from_secs(10);
-/// How long a program may take to end after SIGTERM, before SIGKILL.
+/// Time allowed for a process to exit after SIGTERM, before it gets SIGKILL.
 const STOP_LIMIT: Duration = Duration::from_secs(3);
-/// How long the last output of a program that has ended may take to come.
+/// Time allowed for reading the remaining output of a process that has exited.
 const LAST_WORDS_LIMIT: Duration = Duration::from_secs(2);
-/// The most that is kept of each output.
+/// Maximum bytes captured from each of stdout and stderr.
 const KEEP_OUTPUT: usize = 4 << 20;
 
-/// What is to be started: mostly a program that takes HAProxy's command line, and how.
+/// Builder for a test process, usually a proxy that accepts HAProxy's command line.
 #[derive(Debug)]
 pub struct Launch {
     program: PathBuf,
-    /// Nothing for a program that is no proxy.
+    /// Configuration text, or `None` for a program that is not a proxy.
     config: Option<String>,
     args: Vec<OsString>,
     env: Vec<(OsString, OsString)>,
     listening: Vec<SocketAddr>,
 }
 
-/// Returns the lb that `LB_PROGRAM` names, or else `built`. The path must be absolute.
+/// Returns the lb binary named by `LB_PROGRAM`, or `built` if that is unset. The path must be
+/// absolute.
 #[must_use]
 pub fn program_under_test(built: &str) -> String {
     std::env::var("LB_PROGRAM").unwrap_or_else(|_| built.to_owned())
 }
 
 impl Launch {
-    /// Starts this proxy: lb, or the oracle's haproxy.
+    /// Prepares to start a proxy binary, either lb or HAProxy.
     #[must_use]
     pub fn new(program: impl AsRef<Path>) -> Self {
         Self {
@@ -57,45 +58,47 @@ impl Launch {
         }
     }
 
-    /// Starts this program, which is no proxy: it gets the arguments and no configuration file.
+    /// Prepares to start a program that is not a proxy and takes no configuration file.
     #[must_use]
     pub fn server(program: impl AsRef<Path>) -> Self {
         Self { config: None, ..Self::new(program) }
     }
 
-    /// With this text as its configuration file.
+    /// Sets the contents of the configuration file.
     #[must_use]
     pub fn config(mut self, text: &str) -> Self {
         self.config = Some(text.to_owned());
         self
     }
 
-    /// With one more argument, behind a proxy's `-db -f FILE`.
+    /// Adds an argument. For a proxy, it follows `-db -f FILE`.
     #[must_use]
     pub fn arg(mut self, arg: impl AsRef<OsStr>) -> Self {
         self.args.push(arg.as_ref().to_owned());
         self
     }
 
-    /// With one more environment variable.
+    /// Adds an environment variable.
     #[must_use]
     pub fn env(mut self, name: impl AsRef<OsStr>, value: impl AsRef<OsStr>) -> Self {
         self.env.push((name.as_ref().to_owned(), value.as_ref().to_owned()));
         self
     }
 
-    /// [`start`](Self::start) waits until somebody listens on this TCP address. It looks at the kernel's table, so
-    /// that the proxy sees no connection that no test made.
+    /// Makes [`start`](Self::start) wait until this TCP address is listening. It reads the kernel's
+    /// socket table instead of connecting, so the proxy sees only the test's own connections.
     #[must_use]
     pub fn listening_on(mut self, addr: SocketAddr) -> Self {
         self.listening.push(addr);
         self
     }
 
-    /// Starts the program in the foreground, in a temporary folder of its own, and waits until it listens.
+    /// Starts the program in the foreground in a new temporary directory and waits until it is
+    /// listening.
     ///
     /// # Errors
-    /// That it can't be started, has ended, or does not listen within ten seconds; its output is part of the text.
+    /// Fails if the program cannot be started, exits, or is not listening within ten seconds. The
+    /// error includes its output.
     pub fn start(mut self) -> io::Result<Proxy> {
         let mut waited = std::mem::take(&mut self.listening);
         let program = self.program.clone();
@@ -115,10 +118,10 @@ impl Launch {
         Err(io::Error::other(format!("{} {why}\n{}", program.display(), proxy.last_words())))
     }
 
-    /// Starts what must not run: waits until it ends by itself; how it did, and all that it wrote.
+    /// Starts a program that is expected to exit by itself, and returns its exit status and output.
     ///
     /// # Errors
-    /// That it can't be started, or has not ended within ten seconds.
+    /// Fails if the program cannot be started or is still running after ten seconds.
     pub fn refused(self) -> io::Result<(ExitStatus, String)> {
         let mut proxy = self.spawn()?;
         let status = proxy.wait(START_LIMIT);
@@ -150,7 +153,7 @@ impl Launch {
     }
 }
 
-/// A running proxy, stopped by its pid when dropped: SIGTERM, and SIGKILL three seconds later.
+/// A running proxy process. Dropping it sends SIGTERM, then SIGKILL after three seconds.
 #[derive(Debug)]
 pub struct Proxy {
     child: Child,
@@ -161,31 +164,32 @@ pub struct Proxy {
 }
 
 impl Proxy {
-    /// Its process id.
+    /// Returns the process ID.
     #[must_use]
     pub fn pid(&self) -> u32 {
         self.child.id()
     }
 
-    /// Its folder, where its configuration is `haproxy.cfg`.
+    /// Returns the working directory, which contains the configuration file `haproxy.cfg`.
     #[must_use]
     pub fn dir(&self) -> &Path {
         self.dir.path()
     }
 
-    /// What it wrote to its standard output so far.
+    /// Returns the standard output captured so far.
     #[must_use]
     pub fn stdout(&self) -> String {
         self.stdout.text()
     }
 
-    /// What it wrote to its standard error so far.
+    /// Returns the standard error captured so far.
     #[must_use]
     pub fn stderr(&self) -> String {
         self.stderr.text()
     }
 
-    /// What it wrote to both, with what is still on its way when it has ended.
+    /// Returns stdout followed by stderr. If the process has exited, first waits for both pipes to
+    /// drain.
     fn last_words(&self) -> String {
         if self.ended.is_some() {
             let _ = eventually(LAST_WORDS_LIMIT, || self.stdout.is_whole() && self.stderr.is_whole());
@@ -193,15 +197,15 @@ impl Proxy {
         self.stdout() + &self.stderr()
     }
 
-    /// Whether it still runs.
+    /// Returns whether the process is still running.
     pub fn is_running(&mut self) -> bool {
         self.wait(Duration::ZERO).is_none()
     }
 
-    /// Sends a signal.
+    /// Sends a signal to the process.
     ///
     /// # Errors
-    /// What kill gives; also that the program has ended.
+    /// Fails if the process has exited or `kill` fails.
     pub fn signal(&mut self, signal: Signal) -> io::Result<()> {
         if !self.is_running() {
             return Err(io::Error::new(io::ErrorKind::NotFound, "the program has ended"));
@@ -210,7 +214,7 @@ impl Proxy {
         Ok(kill(Pid::from_raw(pid), signal)?)
     }
 
-    /// Waits until it has ended, for at most `limit`; how it did.
+    /// Waits up to `limit` for the process to exit, and returns its status.
     pub fn wait(&mut self, limit: Duration) -> Option<ExitStatus> {
         let (child, ended) = (&mut self.child, &mut self.ended);
         let _ = eventually(limit, || {
@@ -222,7 +226,8 @@ impl Proxy {
         *ended
     }
 
-    /// Ends it: SIGTERM, and SIGKILL where that has not worked within three seconds; how it ended.
+    /// Sends SIGTERM, then SIGKILL if the process is still running after three seconds. Returns its
+    /// exit status.
     pub fn stop(&mut self) -> Option<ExitStatus> {
         let _ = self.signal(Signal::SIGTERM);
         self.wait(STOP_LIMIT).or_else(|| {
@@ -247,12 +252,12 @@ pub fn wait_until_idle(pid: u32) {
     });
 }
 
-/// What a program writes, collected by a thread.
+/// Output of a process, collected by a background thread.
 #[derive(Debug, Clone, Default)]
 struct Output(Arc<Mutex<Vec<u8>>>);
 
 impl Output {
-    /// Its thread, which keeps the other reference, has come to the end.
+    /// Returns whether the reader thread has reached EOF and dropped its reference.
     fn is_whole(&self) -> bool {
         Arc::strong_count(&self.0) == 1
     }
@@ -276,9 +281,9 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> io::Result<Output> {
     Ok(output)
 }
 
-/// All addresses on which somebody listens for TCP, from the kernel's tables.
+/// Returns all listening TCP addresses from the kernel's socket tables.
 fn kernel_listeners() -> Vec<SocketAddr> {
-    // They come first, and before ten thousand that have ended the rest is long in coming.
+    // Listening sockets come first, so stop there: reading thousands of TIME_WAIT entries is slow.
     ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
         .filter_map(|path| fs::File::open(path).ok())
@@ -286,13 +291,13 @@ fn kernel_listeners() -> Vec<SocketAddr> {
         .collect()
 }
 
-/// The local address of one line of the kernel's table, if that is a listening socket (state 0A).
+/// Returns the local address in a `/proc/net/tcp` line if the socket is listening (state 0A).
 fn listener(line: &str) -> Option<SocketAddr> {
     let mut fields = line.split_ascii_whitespace().skip(1);
     let (local, _remote, state) = (fields.next()?, fields.next()?, fields.next()?);
     let (ip, port) = local.split_once(':')?;
     let port = u16::from_str_radix(port, 16).ok()?;
-    // Words of 32 bits in the byte order of the machine.
+    // The address is printed as 32-bit words in host byte order.
     let words = (0..ip.len() / 8).map(|i| u32::from_str_radix(ip.get(i * 8..i * 8 + 8)?, 16).ok());
     let bytes: Vec<u8> = words.collect::<Option<Vec<_>>>()?.into_iter().flat_map(u32::to_ne_bytes).collect();
     let ip = match bytes.len() {
@@ -313,7 +318,7 @@ mod tests {
         let addr = socket.local_addr().unwrap();
         assert!(kernel_listeners().contains(&addr));
         drop(socket);
-        // A program that another test starts holds a copy of the socket until its exec.
+        // A child forked by another test holds a copy of the socket until it calls exec.
         assert!(eventually(START_LIMIT, || !kernel_listeners().contains(&addr)));
     }
 

@@ -1,4 +1,4 @@
-//! What a test's programs leave running when the one that started them died.
+//! Cleans up orphaned processes that a test left running.
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -6,14 +6,14 @@ use std::fs;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
 
-/// Kills every process that was started with `TMPDIR` set to `scratch`, a folder that one test has to itself: those
-/// are its own, also those that made themselves daemons. Gives how many there were.
+/// Kills every process whose `TMPDIR` is `scratch`, and returns their number. The directory is
+/// private to one test, so this finds exactly that test's processes, including daemonised ones.
 pub fn end_all_of(scratch: &Path) -> usize {
     let mark = [b"TMPDIR=", scratch.as_os_str().as_bytes()].concat();
     let Ok(processes) = fs::read_dir("/proc") else { return 0 };
     let pids = processes.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse::<i32>().ok());
     pids.filter(|pid| {
-        // A process that is gone, or another user's, has nothing to read.
+        // The environment is unreadable if the process has exited or belongs to another user.
         let environment = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
         let ours = environment.split(|byte| *byte == 0).any(|entry| entry == mark);
         ours && kill(Pid::from_raw(*pid), Signal::SIGKILL).is_ok()
@@ -35,7 +35,7 @@ mod tests {
         let (mine, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
         let start = |folder: &Path| Command::new("sleep").arg("60").env("TMPDIR", folder).spawn().unwrap();
         let (mut ends, mut stays) = (start(mine.path()), start(other.path()));
-        // Before it has become another program, a child has the environment of its parent.
+        // Until it calls exec, a child has its parent's environment.
         let ended = crate::eventually(Duration::from_secs(5), || end_all_of(mine.path()) == 1);
         let still_there = stays.try_wait().unwrap().is_none();
         stays.kill().unwrap();

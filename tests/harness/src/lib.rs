@@ -1,24 +1,25 @@
-//! What the outside tests share.
+//! Shared harness for the integration tests.
 //!
-//! The tests in `tests/` look at a proxy from outside only: they start the real program, speak raw bytes
-//! to it, and play the server behind it. This crate holds the pieces:
+//! The tests in `tests/` treat the proxy as a black box: they start the real binary, send it raw
+//! bytes and act as its backend server. This crate provides the building blocks:
 //!
-//! - [`Launch`] and [`Proxy`]: a proxy program (ours, or HAProxy) with a configuration text, started in
-//!   the foreground, stopped by its pid when dropped;
+//! - [`Launch`] and [`Proxy`]: run lb or HAProxy in the foreground with a given configuration, and
+//!   stop it by PID on drop;
 //! - [`loopback`]: addresses and ports that no other test uses;
 //! - [`skip`]: reports a test that cannot run on this machine;
-//! - [`Client`]: sends exactly the bytes it is given and records what comes back, and how it ends;
-//! - [`ask`]: one plain HTTP request, and the [`Answer`];
-//! - [`command`]: one line for the runtime API, and what it answers;
-//! - [`Answering`]: a server that says `ok` to everybody;
-//! - [`Server`]: accepts connections, records what it is sent, and answers by a [`Script`];
-//! - [`NameServer`]: answers questions about names truly, late, wrongly or not at all;
-//! - [`Syslog`]: a UDP log target that keeps the lines, and [`HttpLog`]: the fields of `option httplog`;
-//! - [`escape`]: bytes as text that a human can read, and back;
-//! - [`layers`]: modules of a crate that name higher ones.
+//! - [`Client`]: sends raw bytes and records the reply and how the connection ends;
+//! - [`ask`]: sends one HTTP request and returns the [`Answer`];
+//! - [`command`]: sends one runtime API command and returns the response;
+//! - [`Answering`]: a server that responds `ok` to every request;
+//! - [`Server`]: accepts connections, records their data and responds according to a [`Script`];
+//! - [`NameServer`]: a DNS server with correct, delayed, invalid or missing responses;
+//! - [`Syslog`]: a UDP log target that stores its messages, and [`HttpLog`]: a parser for
+//!   `option httplog` lines;
+//! - [`escape`]: converts between bytes and readable text;
+//! - [`layers`]: finds modules that depend on a higher layer.
 //!
-//! Nothing here waits without a limit, and nothing asserts an absolute time: to wait is to poll for a condition
-//! until a [`Duration`](std::time::Duration) has passed.
+//! Every wait has a timeout and nothing asserts an absolute time: waiting means polling a condition
+//! until a [`Duration`](std::time::Duration) has elapsed.
 //!
 //! ```no_run
 //! use lb_harness::{Client, Launch, Script, Server, loopback};
@@ -35,7 +36,7 @@
 //! let mut proxy = Launch::new("target/oracle/bin/haproxy").config(&config).listening_on(front).start()?;
 //! let client = Client::connect(front)?;
 //! client.send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n")?;
-//! assert!(client.wait_for(|heard| heard.bytes.ends_with(b"ok"), Duration::from_secs(5)));
+//! assert!(client.wait_for(|received| received.bytes.ends_with(b"ok"), Duration::from_secs(5)));
 //! assert!(proxy.is_running());
 //! # Ok(())
 //! # }

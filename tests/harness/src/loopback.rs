@@ -30,10 +30,11 @@ pub fn own_address() -> IpAddr {
     IpAddr::V4(Ipv4Addr::new(127, 64 | (high & 0x3f), middle, low))
 }
 
-/// Returns an unused port on [`own_address`]. The number is reserved on all addresses, including the wildcard.
+/// Returns an unused port on [`own_address`]. The port number is reserved on all addresses,
+/// including the wildcard.
 ///
 /// # Errors
-/// All ports are reserved.
+/// Fails if all ports are reserved.
 pub fn free_port() -> io::Result<SocketAddr> {
     let (locks, ports) = &mut *RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
     loop {
@@ -53,10 +54,10 @@ pub fn free_port() -> io::Result<SocketAddr> {
 pub struct Network(u16);
 
 impl Network {
-    /// Reserves a network.
+    /// Reserves an unused /24 loopback network.
     ///
     /// # Errors
-    /// All networks are reserved.
+    /// Fails if all networks are reserved.
     pub fn reserve() -> io::Result<Self> {
         reserve("network", NETWORKS, &mut RESERVED.lock().unwrap_or_else(PoisonError::into_inner).0).map(Self)
     }

@@ -1,4 +1,4 @@
-//! A name server that answers as it is told: truly, late, wrongly, or not at all.
+//! A scriptable DNS server whose responses can be correct, delayed, invalid or missing.
 
 use crate::loopback;
 use std::collections::HashMap;
@@ -9,52 +9,52 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// What is said about a name and a type.
+/// The server's reply to queries for one name and record type.
 #[derive(Clone, Debug)]
 pub enum Say {
-    /// These addresses.
+    /// A or AAAA records with these addresses.
     Addresses(Vec<IpAddr>),
-    /// These services: weight, port, target.
+    /// SRV records, each as weight, port and target.
     Services(Vec<(u16, u16, String)>),
-    /// These services, and behind them addresses of hosts.
+    /// SRV records, plus addresses of their targets in the additional section.
     Located(Vec<(u16, u16, String)>, Vec<(String, IpAddr)>),
-    /// This name stands for another, which has these addresses.
+    /// A CNAME record with this target, followed by the target's addresses.
     Alias(String, Vec<IpAddr>),
-    /// No such name.
+    /// NXDOMAIN.
     Nx,
-    /// Refused.
+    /// Response code REFUSED.
     Refused,
-    /// Failed.
+    /// Response code SERVFAIL.
     Failed,
-    /// Nothing.
+    /// No response.
     Silence,
-    /// An answer that is marked as cut.
+    /// An empty response with the truncation (TC) flag set.
     Truncated,
-    /// Bytes that are no message, but for the question's id.
+    /// A malformed message with the correct query ID.
     Garbage,
-    /// These bytes, with the question's id in place of the first two.
+    /// Raw bytes, with the first two replaced by the query ID.
     Bytes(Vec<u8>),
-    /// An answer to a question that was not asked.
+    /// A response whose question section does not match the query.
     OtherQuestion(Vec<IpAddr>),
-    /// An answer with another id, and then the true one.
+    /// A response with the wrong ID, followed by the real reply.
     ForgedId(Vec<IpAddr>, Box<Say>),
-    /// These addresses from a stranger, who knows the question and its id but not whom it was asked, and then the true
-    /// answer.
+    /// A spoofed response with the correct ID and question but the wrong source port, followed by
+    /// the real reply.
     Stranger(Vec<IpAddr>, Box<Say>),
-    /// Each of them, one after the other.
+    /// Several replies, sent in order.
     All(Vec<Say>),
-    /// Later.
+    /// A reply sent after a delay.
     Late(Duration, Box<Say>),
 }
 
-/// The types that it knows.
+/// Supported DNS record types.
 const A: u16 = 1;
 const AAAA: u16 = 28;
 const SRV: u16 = 33;
 
 type Zone = HashMap<(String, u16), Say>;
 
-/// A name server on UDP, until dropped.
+/// A UDP DNS server that runs until dropped.
 #[derive(Debug)]
 pub struct NameServer {
     address: SocketAddr,
@@ -64,10 +64,11 @@ pub struct NameServer {
 }
 
 impl NameServer {
-    /// Starts on a free port of [`loopback::own_address`], knowing no name: it says that there is none.
+    /// Starts a server on a free port of [`loopback::own_address`]. It initially returns NXDOMAIN
+    /// for every name.
     ///
     /// # Errors
-    /// What binding gives.
+    /// Fails if the socket cannot be bound.
     pub fn start() -> io::Result<Self> {
         let socket = UdpSocket::bind((loopback::own_address(), 0))?;
         let this = Self {
@@ -88,7 +89,8 @@ impl NameServer {
                 let key = (question.name.clone(), question.kind);
                 asked.lock().unwrap_or_else(PoisonError::into_inner).push(key.clone());
                 let say = zone.lock().unwrap_or_else(PoisonError::into_inner).get(&key).cloned();
-                // A name that has an address of one family exists, and has none of the other.
+                // A name with records of only one address family gets an empty response for the
+                // other, not NXDOMAIN.
                 let known = |kind| {
                     let zone = zone.lock().unwrap_or_else(PoisonError::into_inner);
                     zone.contains_key(&(question.name.clone(), kind))
@@ -102,23 +104,23 @@ impl NameServer {
         Ok(this)
     }
 
-    /// Where it is.
+    /// Returns the server's address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Says this from now on of a name's IPv4 addresses.
+    /// Sets the reply to A queries for `name`.
     pub fn a(&self, name: &str, say: Say) {
         self.set(name, A, say);
     }
 
-    /// Says this from now on of a name's IPv6 addresses.
+    /// Sets the reply to AAAA queries for `name`.
     pub fn aaaa(&self, name: &str, say: Say) {
         self.set(name, AAAA, say);
     }
 
-    /// Says this from now on of a service.
+    /// Sets the reply to SRV queries for `name`.
     pub fn srv(&self, name: &str, say: Say) {
         self.set(name, SRV, say);
     }
@@ -127,7 +129,7 @@ impl NameServer {
         self.zone.lock().unwrap_or_else(PoisonError::into_inner).insert((name.to_owned(), kind), say);
     }
 
-    /// How often a name was asked for.
+    /// Returns the number of queries received for `name`.
     #[must_use]
     pub fn asked(&self, name: &str) -> usize {
         let asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
@@ -138,14 +140,14 @@ impl NameServer {
 impl Drop for NameServer {
     fn drop(&mut self) {
         self.stopped.store(true, Ordering::SeqCst);
-        // Wakes the thread, which then sees that it is over.
+        // Wake the server thread so that it notices the stop flag.
         if let Ok(socket) = UdpSocket::bind((self.address.ip(), 0)) {
             let _ = socket.send_to(b"", self.address);
         }
     }
 }
 
-/// A question as it came.
+/// A received DNS query.
 #[derive(Clone)]
 struct Question {
     id: [u8; 2],
@@ -184,7 +186,7 @@ fn answer(socket: &UdpSocket, to: SocketAddr, question: &Question, say: Say) {
         out.extend([0, 1, 0, answers.len() as u8, 0, 0, 0, additional.len() as u8]);
         out.extend_from_slice(question_bytes);
         out.extend(records.concat().concat());
-        // Who asked may have gone.
+        // The client may have closed its socket.
         let _ = socket.send_to(&out, to);
     };
     let send =

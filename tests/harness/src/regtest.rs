@@ -1,31 +1,31 @@
-//! The comment lines at the head of a regression test that say which proxies it is for, and what a proxy says
-//! of itself (`-vv`), as HAProxy's `scripts/run-regtests.sh` documents them under `--help`.
+//! Parses the requirement comments of a regression test and matches them against a proxy's `-vv`
+//! output, as documented by HAProxy's `scripts/run-regtests.sh --help`.
 
 use std::io;
 use std::path::Path;
 use std::process::Command;
 
-/// The kinds of tests that are run; `broken` and `experimental` ones aren't.
+/// `REGTEST_TYPE` values that are run. `broken` and `experimental` tests are skipped.
 const TYPES: [&str; 4] = ["default", "bug", "devel", "slow"];
 
-/// What a build of a proxy says of itself.
+/// Build information that a proxy prints with `-vv`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Build {
-    /// As in `HAProxy version 2.6.12-1`.
+    /// Version, as in `HAProxy version 2.6.12-1`.
     pub version: String,
-    /// As in `TARGET  = linux-glibc`.
+    /// Build target, as in `TARGET  = linux-glibc`.
     pub target: String,
-    /// Names that the feature list carries with a plus.
+    /// Enabled features: those marked `+` in the feature list.
     pub features: Vec<String>,
     /// The list of available services.
     pub services: Vec<String>,
 }
 
 impl Build {
-    /// Asks a program.
+    /// Runs `program -vv` and parses the output.
     ///
     /// # Errors
-    /// It can't be started, or names no version.
+    /// Fails if the program cannot be started or prints no version.
     pub fn of(program: &Path) -> io::Result<Build> {
         let output = Command::new(program).arg("-vv").output()?;
         let build = Build::parse(&String::from_utf8_lossy(&output.stdout));
@@ -59,20 +59,22 @@ pub struct Requirements {
     at_least: Option<String>,
     below: Option<String>,
     kind: Option<String>,
-    /// All must hold; each is a list of alternatives.
+    /// Required build options. Each inner list is a set of alternatives, one of which must be
+    /// present.
     options: Vec<Vec<String>>,
-    /// As the options.
+    /// Required services. Each inner list is a set of alternatives, one of which must be present.
     services: Vec<Vec<String>>,
     excluded_targets: Vec<String>,
 }
 
 impl Requirements {
-    /// Reads the comment lines of a test.
+    /// Parses the requirement comments of a test.
     pub fn parse(test: &str) -> Requirements {
         let mut found = Requirements::default();
         let fields = test.lines().filter_map(|line| line.strip_prefix('#')?.split_once('='));
         for (name, value) in fields {
-            // The singular forms carry a remark after the comma, the plural ones a list.
+            // In the singular forms, a comma starts a remark; in the plural forms, it separates
+            // list items.
             let first = value.rsplit_once(',').map_or(value, |(first, _)| first);
             match name {
                 "REQUIRE_VERSION" => found.at_least = Some(value.trim().into()),
@@ -92,7 +94,7 @@ impl Requirements {
         found
     }
 
-    /// Why the test isn't for this build, or nothing when it is.
+    /// Returns why the test does not apply to `build`, or `None` if it applies.
     pub fn skip_reason(&self, build: &Build) -> Option<String> {
         let kind = self.kind.as_deref().unwrap_or("default");
         if !TYPES.contains(&kind) {
@@ -120,13 +122,13 @@ impl Requirements {
     }
 }
 
-/// `A|B,C` is (A or B) and C.
+/// Parses a requirement list, in which `A|B,C` means (A or B) and C.
 fn alternatives(list: &str) -> impl Iterator<Item = Vec<String>> {
     let groups = list.split(',').map(str::trim).filter(|group| !group.is_empty());
     groups.map(|group| group.split('|').map(|name| name.trim().to_owned()).collect())
 }
 
-/// A version as comparable numbers: up to four parts, of each the leading digits.
+/// Parses a version into up to four numbers, using the leading digits of each part.
 fn number(version: &str) -> [u32; 4] {
     let mut numbers = [0; 4];
     for (number, part) in numbers.iter_mut().zip(version.split('.')) {

@@ -1,4 +1,4 @@
-//! A server that answers by a script and records what it is sent.
+//! A scripted server that records the data it receives.
 
 use crate::{End, Heard, connection::Connection, eventually, framing, heard::Ear, loopback};
 use std::{
@@ -12,40 +12,40 @@ use std::{
     time::Duration,
 };
 
-/// How long one step waits for what it needs; the connection then stays open and silent.
+/// Timeout for a step that waits for data or EOF.
 const WAIT_LIMIT: Duration = Duration::from_secs(30);
 
-/// The most connections that are taken, so that a proxy gone wild ends.
+/// Maximum connections accepted, which bounds a proxy that reconnects endlessly.
 const MOST_CONNECTIONS: usize = 4096;
 
-/// What a server does, in order.
+/// One step of a server script.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    /// Wait until the head of the request is there.
+    /// Waits for the complete request head.
     Head,
-    /// Wait until the whole request is there, body and trailers.
+    /// Waits for the complete request, including body and trailers.
     Request,
-    /// Wait until the other side has closed its half, or reset.
+    /// Waits until the peer closes its side or resets the connection.
     End,
-    /// Send these bytes.
+    /// Sends these bytes.
     Send(Vec<u8>),
-    /// Let this time pass, so that what follows is a segment of its own.
+    /// Sleeps, so that the following data is sent in a separate segment.
     Pause(Duration),
-    /// Close our half, go on listening.
+    /// Shuts down the write side and continues reading.
     HalfClose,
-    /// Close.
+    /// Closes the connection.
     Close,
-    /// Reset.
+    /// Resets the connection.
     Reset,
 }
 
-/// What is done for one request.
+/// The steps that handle one request.
 ///
-/// It begins with the first byte of the request, or, where its first step waits for nothing, as soon as the
-/// connection is there.
+/// They start at the first byte of the request, or as soon as the connection is accepted if the
+/// first step does not wait.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Exchange {
-    /// The steps, in order; when they are done and the connection is still open, the next exchange begins.
+    /// Steps to run in order. If the connection is still open afterwards, the next exchange begins.
     pub steps: Vec<Step>,
 }
 
@@ -55,28 +55,28 @@ impl Exchange {
     }
 }
 
-/// The exchanges of one server: handed out in order, whichever connection the requests come on. The last one serves
-/// all requests from there on.
+/// A server's exchanges, assigned to requests in order across all connections. The last one is
+/// repeated for all further requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Script {
-    /// The exchanges; none at all is a server that accepts and says nothing.
+    /// Exchanges in order. If empty, the server accepts connections and never responds.
     pub exchanges: Vec<Exchange>,
 }
 
 impl Script {
-    /// Answers every request, once it is there as a whole, with these bytes.
+    /// Returns a script that responds to every complete request with `bytes`.
     #[must_use]
     pub fn answer(bytes: &[u8]) -> Self {
         Self::steps(vec![Step::Request, Step::Send(bytes.to_vec())])
     }
 
-    /// Does these steps for every request.
+    /// Returns a script that runs `steps` for every request.
     #[must_use]
     pub fn steps(steps: Vec<Step>) -> Self {
         Self { exchanges: vec![Exchange { steps }] }
     }
 
-    /// Accepts and says nothing.
+    /// Returns a script that accepts connections and never responds.
     #[must_use]
     pub fn silent() -> Self {
         Self::default()
@@ -95,12 +95,12 @@ struct Shared {
     script: Script,
     next: AtomicUsize,
     stopped: AtomicBool,
-    /// What to ask each accepted connection, in the order of accepting.
+    /// Accepted connections, in order.
     connections: Mutex<Vec<Seat>>,
 }
 
-/// A connection as the server keeps it: its recorder, and the socket while it is open (a second owner would keep a
-/// reset from going out).
+/// The recorder of an accepted connection and a weak reference to its socket. A strong reference
+/// would keep the socket open and prevent a reset.
 #[derive(Debug)]
 struct Seat {
     ear: Ear,
@@ -108,18 +108,18 @@ struct Seat {
 }
 
 impl Server {
-    /// Starts on a free port of [`loopback::own_address`].
+    /// Starts a server on a free port of [`loopback::own_address`].
     ///
     /// # Errors
-    /// What binding gives.
+    /// Fails if the socket cannot be bound.
     pub fn start(script: Script) -> io::Result<Self> {
         Self::start_on(SocketAddr::new(loopback::own_address(), 0), script)
     }
 
-    /// Starts on this address; port 0 is any free one.
+    /// Starts a server on `addr`. Port 0 selects a free port.
     ///
     /// # Errors
-    /// What binding gives.
+    /// Fails if the socket cannot be bound.
     pub fn start_on(addr: SocketAddr, script: Script) -> io::Result<Self> {
         let listener = TcpListener::bind(addr)?;
         let addr = listener.local_addr()?;
@@ -134,19 +134,19 @@ impl Server {
         Ok(Self { addr, shared })
     }
 
-    /// Where it listens.
+    /// Returns the listening address.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// What each connection heard so far, in the order in which they were accepted.
+    /// Returns the data received on each connection, in accept order.
     #[must_use]
     pub fn heard(&self) -> Vec<Heard> {
         self.shared.seats().iter().map(|seat| seat.ear.now()).collect()
     }
 
-    /// Waits until `condition` holds for what the connections heard, for at most `limit`; says whether it does.
+    /// Waits up to `limit` for the received data to satisfy `condition`. Returns whether it did.
     #[must_use]
     pub fn wait_for(&self, condition: impl Fn(&[Heard]) -> bool, limit: Duration) -> bool {
         eventually(limit, || condition(&self.heard()))
@@ -161,7 +161,7 @@ impl Drop for Server {
                 let _ = stream.shutdown(Shutdown::Both);
             }
         }
-        // Wakes the accepting thread, which then sees that it is over.
+        // Wake the accept thread so that it notices the stop flag.
         let _ = TcpStream::connect_timeout(&self.addr, Duration::from_secs(1));
     }
 }
@@ -191,7 +191,7 @@ impl Shared {
         Ok(())
     }
 
-    /// Plays exchanges on one connection until it ends.
+    /// Runs exchanges on one connection until it ends.
     fn serve(&self, connection: Connection) {
         let mut at = 0;
         while !self.stopped.load(Ordering::SeqCst) {
@@ -214,13 +214,14 @@ impl Shared {
         }
     }
 
-    /// The exchange for what begins at `at`: the next of the script, or its last.
+    /// Returns the exchange for the request at offset `at`: the script's next one, or its last.
     fn next_exchange(&self, connection: &Connection, at: usize) -> Option<&Exchange> {
         let begun = || connection.ear.wait_for(|h| h.bytes.len() > at || h.end != End::Open, WAIT_LIMIT);
         let exchanges = &self.script.exchanges;
         let pick = |index: usize| exchanges.get(index).or(exchanges.last());
         let upcoming = self.next.load(Ordering::SeqCst);
-        // Speaks unasked only as long as the script says so anew: its repeated last exchange waits for a request.
+        // The server only speaks first the first time an exchange is used. When the last exchange
+        // repeats, it waits for a request.
         let unasked = exchanges.get(upcoming).is_some_and(|e| !e.waits());
         if !unasked && (!begun() || connection.ear.now().bytes.len() <= at) {
             return None;
@@ -230,13 +231,13 @@ impl Shared {
 }
 
 enum Played {
-    /// Go on; the request reaches up to here in what was heard.
+    /// Continue with the next step. The request ends at this offset in the received data.
     On(usize),
     Closed,
     Reset,
 }
 
-/// Plays one step for the request that begins at `at`.
+/// Runs one step for the request that starts at offset `at`.
 fn play(step: &Step, connection: &Connection, at: usize) -> Played {
     let wait = |len: fn(&[u8]) -> Option<usize>| {
         let there = |h: &Heard| len(h.bytes.get(at..).unwrap_or_default());

@@ -19,7 +19,8 @@ pub fn missing_tool(reason: impl Display) {
     because(reason);
 }
 
-/// Marks the current test as skipped for a reason that no package can remove, such as a missing kernel feature.
+/// Marks the current test as skipped for a reason that installing a package cannot fix, such as a
+/// missing kernel feature.
 pub fn because(reason: impl Display) {
     // Unlike `eprintln!`, this bypasses output capture, so plain `cargo test` shows the line too.
     let _ = io::stderr().write_all(format!("{MARKER}{reason}\n").as_bytes());

@@ -1,4 +1,4 @@
-//! The command line and the tables of the suites that run `.vtc` files as test targets of their own harness.
+//! Command-line parsing and result tables for the `.vtc` suites, which use a custom test harness.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -6,32 +6,34 @@ use std::path::PathBuf;
 
 use crate::vtest::Outcome;
 
-/// What such a suite's command line says. Flags of Rust's own test harness are taken and mean nothing.
+/// Command-line options of a `.vtc` suite. Other flags of Rust's test harness are accepted and
+/// ignored.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// Run this program in place of the usual ones.
+    /// Proxy binary to test instead of the default ones.
     pub program: Option<PathBuf>,
-    /// Only names that contain one of these; none means all.
+    /// Substrings that select tests by name. If empty, all tests run.
     pub filters: Vec<String>,
-    /// How many tests at a time.
+    /// Number of tests to run in parallel.
     pub jobs: Option<usize>,
-    /// Rewrite the list of names.
+    /// Rewrite the list of tests that are expected to pass.
     pub update: bool,
     /// Also run the tests that are not expected to pass.
     pub run: bool,
     /// List the tests instead of running them, as test runners request.
     pub list: bool,
-    /// Filters must match a whole name.
+    /// Filters must match the whole test name.
     pub exact: bool,
-    /// Only ignored tests are wanted.
+    /// Run only ignored tests.
     pub only_ignored: bool,
 }
 
 impl Options {
-    /// Reads the process's arguments. `suite` is the target's name: filtering for exactly it means all tests.
+    /// Parses the process's arguments. A filter equal to `suite`, the target's name, selects all
+    /// tests.
     ///
     /// # Errors
-    /// A flag that neither this nor Rust's harness knows, or a value that can't be read.
+    /// Fails on an unknown flag or an invalid value.
     pub fn parse(suite: &str) -> Result<Options, lexopt::Error> {
         use lexopt::prelude::*;
         let mut options = Options::default();
@@ -59,14 +61,14 @@ impl Options {
         Ok(options)
     }
 
-    /// Whether a test is wanted.
+    /// Returns whether the filters select the test `name`.
     pub fn wants(&self, name: &str) -> bool {
         let matches = |filter: &String| if self.exact { name == filter } else { name.contains(filter) };
         self.filters.is_empty() || self.filters.iter().any(matches)
     }
 }
 
-/// The outcomes of a run by name.
+/// Test outcomes by test name.
 pub type Outcomes = BTreeMap<String, Outcome>;
 
 /// Prints the totals in the format of Rust's test harness, and a skip marker if no test could run.
@@ -82,7 +84,8 @@ pub fn print_result(outcomes: &Outcomes) {
     println!("test result: {verdict}. {passed} passed; {failed} failed; {skipped} ignored");
 }
 
-/// What failed and was skipped, line by line with the reason, and the counts per folder and in all.
+/// Formats each failed or skipped test with its reason, followed by counts per directory and in
+/// total.
 pub fn report(outcomes: &Outcomes) -> String {
     let mut text = String::new();
     let mut folders: BTreeMap<&str, [usize; 3]> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A UDP log target: keeps what it is sent.
+//! A UDP syslog server that stores the messages it receives.
 
 use crate::{eventually, loopback};
 use std::{
@@ -21,10 +21,10 @@ pub struct Syslog {
 }
 
 impl Syslog {
-    /// Starts to listen.
+    /// Starts a syslog server on a free port.
     ///
     /// # Errors
-    /// What binding gives.
+    /// Fails if the socket cannot be bound.
     pub fn start() -> io::Result<Self> {
         let socket = UdpSocket::bind((loopback::own_address(), 0))?;
         let this = Self { addr: socket.local_addr()?, lines: Arc::default(), stopped: Arc::default() };
@@ -42,19 +42,19 @@ impl Syslog {
         Ok(this)
     }
 
-    /// Where to send the messages.
+    /// Returns the address to use as a log target.
     #[must_use]
     pub fn addr(&self) -> SocketAddr {
         self.addr
     }
 
-    /// The messages so far: one string per datagram, its line end cut off.
+    /// Returns the messages received so far, one per datagram, without trailing newlines.
     #[must_use]
     pub fn lines(&self) -> Vec<String> {
         self.lines.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Waits until `condition` holds for the messages, for at most `limit`; says whether it does.
+    /// Waits up to `limit` for the messages to satisfy `condition`. Returns whether they did.
     #[must_use]
     pub fn wait_for(&self, condition: impl Fn(&[String]) -> bool, limit: Duration) -> bool {
         eventually(limit, || condition(&self.lines()))
@@ -64,7 +64,7 @@ impl Syslog {
 impl Drop for Syslog {
     fn drop(&mut self) {
         self.stopped.store(true, Ordering::SeqCst);
-        // Wakes the thread, which then sees that it is over.
+        // Wake the receiver thread so that it notices the stop flag.
         if let Ok(socket) = UdpSocket::bind((self.addr.ip(), 0)) {
             let _ = socket.send_to(b"", self.addr);
         }

@@ -10,45 +10,45 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Exit status with which vtest says that a `feature` line didn't hold.
+/// vtest's exit status when a `feature` requirement is not met.
 const SKIPPED: i32 = 77;
 
-/// How a test ended.
+/// Result of one `.vtc` test.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome {
-    /// All it expects came.
+    /// All expectations were met.
     Passed,
-    /// The likely reason in one line; the whole log is in the log folder.
+    /// The test failed, with the likely cause. The full log is in the log directory.
     Failed(String),
-    /// Why it doesn't apply to this proxy.
+    /// The test does not apply to this proxy, for the given reason.
     Skipped(String),
 }
 
-/// vtest with one proxy.
+/// Settings for running vtest against one proxy binary.
 #[derive(Clone, Debug)]
 pub struct Vtest {
-    /// The runner.
+    /// Path of the vtest binary.
     pub program: PathBuf,
-    /// What stands for `haproxy` in the files.
+    /// Proxy binary that the tests' `haproxy` commands start.
     pub proxy: PathBuf,
-    /// Flags that the proxy is given before vtest's own, as one text, by the name of the file.
+    /// Maps a test's name to extra proxy flags, which precede vtest's own.
     pub proxy_arguments: fn(&str) -> &'static str,
-    /// The folder that the files' relative paths refer to.
+    /// Base directory for relative paths in the tests.
     pub folder: PathBuf,
-    /// Where each test's log is written, as `NAME.log` with dots for slashes.
+    /// Directory for test logs, named `NAME.log` with slashes replaced by dots.
     pub logs: PathBuf,
-    /// After this a test has failed.
+    /// Timeout per test.
     pub limit: Duration,
 }
 
 impl Vtest {
-    /// Runs one file; `name` is its path relative to the folder.
+    /// Runs one test. `name` is its path relative to the base directory.
     ///
     /// # Errors
-    /// vtest can't be started, or the log can't be written.
+    /// Fails if vtest cannot be started or the log cannot be written.
     pub fn run(&self, name: &str) -> io::Result<Outcome> {
         fs::create_dir_all(&self.logs)?;
-        // Unix sockets live below it and their paths are short: not the target folder.
+        // Use /tmp rather than the target directory, because Unix socket paths must be short.
         let scratch = tempfile::Builder::new().prefix("vtc").tempdir_in("/tmp")?;
         let log_path = self.logs.join(format!("{}.log", name.replace('/', ".")));
         let log = File::create(&log_path)?;
@@ -62,7 +62,7 @@ impl Vtest {
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()?;
-        // vtest keeps the limit itself; this is for one that hangs.
+        // vtest enforces the timeout itself. This deadline only applies if vtest hangs.
         let deadline = Instant::now() + self.limit * 2 + Duration::from_secs(20);
         let status = loop {
             match child.try_wait()? {
@@ -75,16 +75,16 @@ impl Vtest {
                 None => thread::sleep(Duration::from_millis(10)),
             }
         };
-        // Where it gave up on a proxy that did not start in time, or that went into the background, that one stays.
+        // vtest leaves the proxy running if it started too slowly or daemonised.
         leftovers::end_all_of(scratch.path());
         let text = String::from_utf8_lossy(&fs::read(&log_path)?).into_owned();
         Ok(outcome(status, &text))
     }
 
-    /// Runs all files, `jobs` at a time, and hands each result to `seen` as it comes.
+    /// Runs the tests, `jobs` at a time, and passes each result to the callback as it arrives.
     ///
     /// # Errors
-    /// The first error of [`Vtest::run`]; tests that have begun are finished.
+    /// Returns the first error of [`Vtest::run`], after the running tests have finished.
     pub fn run_all(
         &self,
         names: &[String],
@@ -113,10 +113,10 @@ impl Vtest {
     }
 }
 
-/// The names of all `.vtc` files below a folder, relative to it, sorted.
+/// Returns the sorted relative paths of all `.vtc` files under a directory.
 ///
 /// # Errors
-/// A folder can't be read.
+/// Fails if a directory cannot be read.
 pub fn files_below(folder: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     let mut folders = vec![folder.to_path_buf()];
@@ -144,18 +144,19 @@ fn outcome(status: Option<ExitStatus>, log: &str) -> Outcome {
     }
 }
 
-/// The line of a log that most likely names the cause: what the proxy refused or how it died, else what the
-/// test missed.
+/// Returns the log line that most likely explains a failure: the proxy's panic or alert, or else
+/// the failed expectation.
 fn reason(log: &str) -> String {
     let find = |mark: &str| log.lines().find(|line| line.contains(mark));
     let refused = log.lines().find(|line| {
-        // What a master says of its worker's end, and that a warning was fatal, only follow from the cause.
+        // The master's report of a worker exit and the zero-warning alert are consequences, not
+        // causes.
         line.contains("[ALERT]") && !line.contains("Current worker") && !line.contains("zero-warning")
     });
     let warning = find("zero-warning").and_then(|_| find("[WARNING]"));
     let missed = || log.lines().find(|line| line.starts_with("----"));
     let line = find("panicked at").or(refused).or(warning).or_else(missed).unwrap_or("no reason in the log");
-    // `***  h1  debug|[ALERT]    (123) : config : ...`: the prefix and the pid say nothing.
+    // Strip vtest's prefix from a line like `***  h1  debug|[ALERT]    (123) : config : ...`.
     let line = line.rsplit_once("debug|").map_or(line, |(_, text)| text);
     let words: Vec<&str> = line.split_whitespace().collect();
     words.join(" ")

@@ -3,7 +3,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// The pause before an order is given again.
+/// Interval between retries of an action.
 const AGAIN: Duration = Duration::from_secs(3);
 
 /// Bounds of the polling interval, which grows with the time waited so that concurrent tests leave the CPU free.
@@ -27,8 +27,8 @@ pub fn eventually(limit: Duration, mut condition: impl FnMut() -> bool) -> bool 
     }
 }
 
-/// Polls until an order that was given is `done`, for at most `limit`; says whether the order is done. A busy machine may let an order
-/// come to nothing: `order` gives the same one again every three seconds.
+/// Polls `done` for at most `limit` and returns whether it became true. Repeats the action every
+/// three seconds, because on a busy machine it may have no effect.
 #[must_use]
 pub fn insist(limit: Duration, mut order: impl FnMut(), mut done: impl FnMut() -> bool) -> bool {
     let mut ordered = Instant::now();

@@ -1,4 +1,4 @@
-//! Client and server of the harness, speaking to each other without a proxy between them.
+//! Tests the harness's client and server against each other, without a proxy.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use lb_harness::{Client, End, Exchange, Script, Server, Step, Syslog};

@@ -1,4 +1,4 @@
-//! Building the test binaries with Cargo.
+//! Builds the test binaries with Cargo.
 
 use crate::Result;
 use crate::options::Options;
@@ -13,9 +13,9 @@ const SUITES: &str = "suites";
 /// A test binary.
 #[derive(Debug)]
 pub struct Binary {
-    /// Runs the binary in its package's directory, as Cargo does.
+    /// Command that runs the binary in its package's directory, as Cargo does.
     pub invocation: Invocation,
-    /// Text before the names of its tests.
+    /// Prefix for the names of the binary's tests.
     pub prefix: String,
 }
 

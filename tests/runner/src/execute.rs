@@ -1,4 +1,4 @@
-//! Running one test in a process and a temporary directory of its own.
+//! Runs one test in its own process and temporary directory.
 
 use crate::test::Test;
 use lb_harness::{eventually, leftovers, skip};
@@ -17,7 +17,7 @@ use tempfile::TempDir;
 
 /// Default time after which a test is killed and fails.
 pub const TIME_LIMIT: Duration = Duration::from_secs(600);
-/// A test that prints more bytes is killed and fails.
+/// Maximum bytes of output, beyond which a test is killed and fails.
 const MAX_OUTPUT: u64 = 16 << 20;
 /// Free bytes that `/dev/shm` needs to hold the tests' files.
 const MIN_SHARED_MEMORY: u64 = 1 << 30;
@@ -124,7 +124,8 @@ fn try_run(test: &Test, scratch: &Path, limit: Duration) -> io::Result<Run> {
     Ok(Run { outcome, output, elapsed, cpu })
 }
 
-/// Classifies a process that exited with status 0. That alone is no pass: the process may have run no test.
+/// Classifies a process that exited with status 0. That alone is not a pass, because it may have
+/// run no test.
 fn classify(output: &str) -> Outcome {
     if let Some((_, reason)) = output.lines().find_map(|line| line.split_once(skip::MARKER)) {
         return Outcome::Skipped(reason.into());

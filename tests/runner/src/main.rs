@@ -83,7 +83,7 @@ fn run_all(tests: &[Test], options: &Options, report: &mut Report) -> Result<()>
     thread::scope(|scope| {
         loop {
             while let Some(test) = if execute::is_interrupted() { None } else { schedule.start() } {
-                // Campaigns take as long as their settings say.
+                // Ignored tests are long campaigns that set their own duration.
                 let limit =
                     if options.ignored == Ignored::Exclude { execute::TIME_LIMIT } else { Duration::MAX };
                 let (sender, scratch) = (sender.clone(), scratch.path());

@@ -1,4 +1,4 @@
-//! The command line.
+//! Command-line options of the test runner.
 
 use crate::test::Test;
 use lexopt::prelude::{Long, Short, Value, ValueExt};
@@ -21,7 +21,7 @@ Runs the tests whose names contain a FILTER, or all tests.
   --no-run              build only
   --locked, --offline, --timings    passed to Cargo";
 
-/// Concurrent tests that mostly wait, per CPU core.
+/// Default number of concurrent tests per CPU core. Most tests spend their time waiting.
 pub const JOBS_PER_CORE: usize = 4;
 /// Default upper bound of concurrent tests. More would only wait for the longest test.
 const MAX_DEFAULT_JOBS: usize = 32;

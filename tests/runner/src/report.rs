@@ -1,4 +1,4 @@
-//! Counting results and formatting the runner's output.
+//! Counts results and formats the runner's output.
 
 use crate::execute::{Outcome, Run};
 use crate::test::Test;
@@ -12,12 +12,12 @@ struct Suite {
     passed: usize,
     failed: usize,
     skipped: usize,
-    /// Sum over the suite's tests, which overlap in time.
+    /// Sum of the durations of the suite's tests, which overlap in time.
     elapsed: Duration,
     cpu: Duration,
 }
 
-/// The results so far.
+/// Test results collected so far.
 #[derive(Debug, Default)]
 pub struct Report {
     suites: BTreeMap<String, Suite>,

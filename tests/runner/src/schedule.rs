@@ -1,9 +1,9 @@
-//! Deciding which test starts next.
+//! Decides which test starts next.
 
 use crate::options::JOBS_PER_CORE;
 use crate::test::{Load, Test};
 
-/// The tests that have not started, and the loads of those that run.
+/// The tests waiting to start, and the load class of each running test.
 #[derive(Debug)]
 pub struct Schedule<'a> {
     waiting: Vec<&'a Test>,

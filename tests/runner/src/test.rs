@@ -18,9 +18,9 @@ const CPU_BOUND: &[&str] = &[
     "lb_cluster::sim::tests::",
 ];
 
-/// Name prefixes of the tests that need an idle CPU. Reloads under load yield it to everything else, a planned move
-/// drops its connections if the leadership transfer misses its deadline, and the wire tests replay dozens of
-/// conversations at once with timeouts of a fraction of a second.
+/// Name prefixes of the tests that need an idle CPU. Reloads under load run at the lowest priority,
+/// a planned VIP handover drops connections if the leadership transfer misses its deadline, and the
+/// wire tests replay dozens of conversations at once with sub-second timeouts.
 const ALONE: &[&str] = &[
     "process::reload::load::",
     "reloads::no_request_fails",
@@ -33,14 +33,15 @@ const ALONE: &[&str] = &[
 /// Third-party tests whose expectations depend on timing, one per line.
 const RACY: &str = include_str!("../../regression/racy.txt");
 
-/// How a test shares the machine.
+/// A test's CPU demand, which determines how it is scheduled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Load {
-    /// Mostly waits, or is short.
+    /// The test mostly waits, or is short.
     Light,
-    /// Keeps a core busy. Few of these run at a time, so that they do not starve tests that have timeouts.
+    /// The test keeps a core busy. Few of these run at a time, so that they do not starve tests
+    /// with timeouts.
     CpuBound,
-    /// Runs after all others have finished.
+    /// The test runs alone, after all others have finished.
     Alone,
 }
 

@@ -1,4 +1,4 @@
-//! Floors of a crate: an order of its modules in which none names one that stands higher.
+//! Checks the layering of a crate: no module may refer to a module in a higher layer.
 
 mod source;
 
@@ -6,14 +6,15 @@ use source::{Mention, Source};
 use std::io;
 use std::path::Path;
 
-/// Finds where modules of a crate name higher ones: for each place a text with the file, the line and the two floors.
+/// Returns a message with the file, line and both layers for each reference to a higher layer.
 ///
-/// `library` is the crate's `lib.rs`, which may name everything. `floors` begin with the highest, which has the greatest number;
-/// each lists modules that may name each other. A floor may have a part of a module, such as `log::outlet`; the rest of `log`
-/// stands where `log` does. A module of `lib.rs` without a floor is a finding too, and so is one of a floor that the crate lacks.
+/// `library` is the crate's `lib.rs`, which may refer to any module. The layers are listed from
+/// highest to lowest, and modules in one layer may refer to each other. A submodule such as
+/// `log::outlet` can be placed in a different layer from the rest of `log`. Top-level modules
+/// without a layer and listed modules that do not exist are also reported.
 ///
 /// # Errors
-/// A file of the crate cannot be read, or is no Rust.
+/// Fails if a source file cannot be read or tokenised.
 pub fn breaches(library: &Path, floors: &[&str]) -> io::Result<Vec<String>> {
     let source = Source::read(library)?;
     let top_level = source.modules.iter().filter(|module| !module.contains("::"));
@@ -31,7 +32,8 @@ pub fn breaches(library: &Path, floors: &[&str]) -> io::Result<Vec<String>> {
     Ok(homeless.chain(missing).chain(upward).collect())
 }
 
-/// The floor of a module, or of an item in it: the one that lists the longest part of its path. 1 is the lowest.
+/// Returns the layer of a module or item, using the longest listed prefix of its path. The lowest
+/// layer is 1.
 fn floor_of(floors: &[&str], path: &str) -> Option<usize> {
     let lists = |floor: &&str| floor.split_whitespace().any(|module| module == path);
     match floors.iter().position(lists) {
@@ -49,7 +51,7 @@ mod tests {
 
     const FLOORS: &[&str] = &["roof", "hall log::outlet", "log ground"];
 
-    /// What is found in a crate with this `ground.rs`.
+    /// Returns the violations in a sample crate with this `ground.rs`.
     fn found(ground: &str) -> Vec<String> {
         let folder = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).unwrap();

@@ -1,4 +1,4 @@
-//! The modules of a crate, and the paths that they name.
+//! Extracts a crate's modules and the paths that they refer to.
 
 use proc_macro2::TokenTree::{self, Group, Ident, Punct};
 use proc_macro2::{Delimiter, TokenStream};
@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::{fmt, fs, io};
 
-/// A path that a module names; both begin at the crate's root.
+/// A reference from a module to a path. Both are relative to the crate root.
 pub(super) struct Mention {
     pub(super) module: String,
     pub(super) path: String,
@@ -14,19 +14,21 @@ pub(super) struct Mention {
     pub(super) line: usize,
 }
 
-/// A crate without its tests. Its files are read as tokens, so comments and texts name nothing.
+/// A crate's source without its tests. Files are read as tokens, so comments and string literals
+/// are ignored.
 #[derive(Default)]
 pub(super) struct Source {
-    /// Every module with its path from the crate's root.
+    /// Paths of all modules, relative to the crate root.
     pub(super) modules: BTreeSet<String>,
-    /// What modules name; `lib.rs` itself may name everything.
+    /// References made by all modules except `lib.rs`.
     pub(super) mentions: Vec<Mention>,
     folder: PathBuf,
-    /// Paths that `lib.rs` names, by their last word: `crate::Severity` may be `diagnostic::Severity`.
+    /// Paths used in `lib.rs`, keyed by last segment, to resolve re-exports such as
+    /// `crate::Severity` to `diagnostic::Severity`.
     exports: HashMap<String, String>,
 }
 
-/// Where tokens stand.
+/// The file and module that contain the tokens being scanned.
 #[derive(Clone, Copy)]
 struct Place<'a> {
     file: &'a Path,
@@ -34,13 +36,13 @@ struct Place<'a> {
 }
 
 impl Source {
-    /// Reads the crate of a `lib.rs`.
+    /// Scans the crate whose root file is `library`.
     pub(super) fn read(library: &Path) -> io::Result<Self> {
         let mut source = Self { folder: library.with_file_name(""), ..Self::default() };
         source.file(Place { file: library, module: "" })?;
         for mention in &mut source.mentions {
             let (first, rest) = mention.path.split_at(mention.path.find("::").unwrap_or(mention.path.len()));
-            // A module and a function may share a name; either way the module is meant.
+            // If a module and a re-exported function share a name, prefer the module.
             if let Some(export) = source.exports.get(first).filter(|_| !source.modules.contains(first)) {
                 mention.path = format!("{export}{rest}");
             }
@@ -54,7 +56,7 @@ impl Source {
         self.tokens(text.parse().map_err(|error| wrong(&error))?, place, &[])
     }
 
-    /// Reads tokens; `start` is the path before the braces of a `use`, else empty.
+    /// Scans `tokens`. `start` is the path prefix inside a braced `use` list, and otherwise empty.
     fn tokens(&mut self, tokens: TokenStream, place: Place<'_>, start: &[String]) -> io::Result<()> {
         let tokens: Vec<TokenTree> = tokens.into_iter().collect();
         let mut rest = tokens.as_slice();
@@ -93,7 +95,7 @@ impl Source {
         Ok(())
     }
 
-    /// Reads a module that stands in braces or in a file of its own.
+    /// Scans a module, either inline or in its own file.
     fn module(&mut self, name: &str, body: &TokenTree, place: Place<'_>) -> io::Result<()> {
         let module =
             if place.module.is_empty() { name.to_owned() } else { format!("{}::{name}", place.module) };
@@ -131,12 +133,12 @@ impl Source {
     }
 }
 
-/// True for `[cfg(test)]`.
+/// Returns whether `attribute` is `[cfg(test)]`.
 fn is_for_tests(attribute: &proc_macro2::Group) -> bool {
     attribute.to_string().replace(' ', "") == "[cfg(test)]"
 }
 
-/// What follows an item: it ends with a semicolon or with its braces.
+/// Returns the tokens after the first item, which ends with a semicolon or a braced block.
 fn behind(item: &[TokenTree]) -> &[TokenTree] {
     let ends = |token: &TokenTree| match token {
         Group(group) => group.delimiter() == Delimiter::Brace,
