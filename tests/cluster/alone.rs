@@ -1,10 +1,10 @@
-//! Nodes without a majority, and all of them again.
+//! Loss of quorum, and a restart of the whole cluster.
 
 use crate::cluster::site::{LIMIT, Site};
 use lb_harness::eventually;
 use nix::sys::signal::Signal;
 
-/// The highest term that a node has told of.
+/// Returns the highest Raft term in a node's log output.
 fn term(said: &str) -> u64 {
     let terms = said
         .lines()
@@ -25,7 +25,7 @@ fn a_minority_lets_go_and_goes_on_with_its_own_and_a_cluster_that_restarts_is_th
     assert_eq!(site.answers(site.front), None);
     assert_eq!(site.answers(site.own(holder)), Some(holder));
 
-    // A majority again, and all at once after an end of all.
+    // Restore the quorum, then kill all nodes and restart them together.
     site.start_node(others[0]);
     site.holder();
     let said = [holder, others[0]].map(|index| term(&site.end(index, Signal::SIGKILL)));
@@ -34,6 +34,6 @@ fn a_minority_lets_go_and_goes_on_with_its_own_and_a_cluster_that_restarts_is_th
     assert!(eventually(LIMIT, || site.answers(site.front).is_none()));
     (0..3).for_each(|index| site.start_node(index));
     let holder = site.holder();
-    // Nobody founded a new one.
+    // The term keeps increasing, so the nodes did not bootstrap a new cluster.
     assert!(eventually(LIMIT, || term(&site.node(holder).stderr()) > before));
 }

@@ -1,4 +1,4 @@
-//! Nodes far from each other: a connection between them takes longer to be made than an answer may take.
+//! High latency between nodes, where connecting takes longer than the RPC timeout.
 
 use crate::cluster::site::{LIMIT, Site};
 use lb_harness::eventually;
@@ -8,7 +8,7 @@ use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
 use std::thread::{sleep, spawn};
 use std::time::Duration;
 
-/// For how long bytes are on their way.
+/// One-way delay between nodes.
 const DELAY: Duration = Duration::from_millis(20);
 
 #[test]
@@ -27,11 +27,11 @@ fn nodes_far_from_each_other_have_one_holder() {
     assert!(eventually(LIMIT, all_know), "{}", site.command(0, "show cluster"));
 }
 
-/// Passes a connection on, from the address that it came from.
+/// Relays a connection with added delay, preserving its source address.
 fn relay(near: &TcpStream, to: SocketAddr) {
     let far = Socket::new(Domain::for_address(to), Type::STREAM, None).unwrap();
     far.bind(&SocketAddr::new(near.peer_addr().unwrap().ip(), 0).into()).unwrap();
-    // A node that has not started yet refuses.
+    // The connection is refused if the node has not started yet.
     if far.connect(&to.into()).is_ok() {
         let far = TcpStream::from(far);
         for (mut from, mut to) in [(near, &far), (&far, near)]

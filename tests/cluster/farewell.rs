@@ -1,4 +1,4 @@
-//! A soft stop lets what runs on the address end.
+//! A soft stop drains the requests in progress on the VIP.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::watch::Watch;
@@ -49,7 +49,7 @@ fn a_running_exchange_ends_and_new_ones_are_served_meanwhile() {
     let watch = Watch::start(site.front);
     site.signal(first, Signal::SIGUSR1);
     assert_eq!(idle.read(&mut buffer).unwrap_or(0), 0, "an idle connection is closed");
-    // While it waits for the one, it goes on serving.
+    // The node keeps serving new requests while it drains the slow one.
     watch.wait_for_responses(&Site::name(first));
     request.write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 4\r\nConnection: close\r\n\r\nslow").unwrap();
     let mut answer = String::new();

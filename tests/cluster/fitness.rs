@@ -1,4 +1,5 @@
-//! A node whose frontend lets nobody in, or whose servers other nodes alone reach, is not fit to hold the address.
+//! A node is not eligible to hold the VIP if its frontend accepts no connections or only other
+//! nodes can reach its servers.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::web::Web;
@@ -8,7 +9,7 @@ use lb_harness::{ask, eventually};
 fn the_address_goes_where_it_is_served_and_stays_where_nobody_is_better() {
     let site = Site::start();
     let first = site.holder();
-    // This node's own look is nobody's session.
+    // The node's probes of its own frontend must not count as connections.
     std::thread::sleep(std::time::Duration::from_millis(400));
     let metrics = ask(site.own(first), "GET /metrics", &[], "").unwrap().text();
     let counted = metrics.lines().find_map(|line| {
@@ -21,7 +22,7 @@ fn the_address_goes_where_it_is_served_and_stays_where_nobody_is_better() {
     site.shows(first, "show cluster events", "let go of the virtual addresses");
     site.shows(first, "show cluster events", "it cannot serve them");
 
-    // The others cannot serve either: whoever holds keeps, and serves as soon as it may again.
+    // If no node can serve the VIP, the holder keeps it until one can.
     for index in (0..3).filter(|index| *index != first) {
         assert_eq!(site.command(index, "@local disable frontend site"), "\n");
     }
@@ -44,7 +45,7 @@ fn a_holder_that_alone_has_lost_its_servers_gives_the_address_away() {
     let first = site.holder();
     site.shows(first, "show cluster health", "farm/s up up lb");
     web.cut(Some(site.source(first)));
-    // Whoever does not check a server itself learns of it by requests that fail.
+    // A node that is not the server's prober detects the failure from failed requests.
     let second = site.holder_among(|index| {
         let _ = ask(site.front, "GET /slow", &[], "");
         index != first
@@ -52,7 +53,7 @@ fn a_holder_that_alone_has_lost_its_servers_gives_the_address_away() {
     site.says(first, "other nodes alone reach backend farm");
     site.says(first, "it cannot serve them");
 
-    // Servers that nobody reaches are no reason to move.
+    // The VIP does not move if no node can reach the servers.
     web.kill();
     site.shows(second, "show cluster health", "farm/s down down ");
     std::thread::sleep(std::time::Duration::from_secs(1));

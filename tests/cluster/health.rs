@@ -1,4 +1,5 @@
-//! Health that three nodes share: who checks, what a death costs, and what each makes of what it alone cannot reach.
+//! Shared health checks on three nodes: prober assignment, the cost of a server failure, and
+//! servers that only one node cannot reach.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::web::Web;
@@ -11,10 +12,10 @@ use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 const INTER: Duration = Duration::from_millis(200);
-/// Clients at once, for each node.
+/// Concurrent clients per node.
 const CLIENTS: usize = 2;
 
-/// Three nodes in front of servers, and what they share.
+/// Three nodes in front of a pool of servers.
 struct Farm {
     site: Site,
     webs: Vec<Web>,
@@ -40,7 +41,7 @@ impl Farm {
         Self { site, webs }
     }
 
-    /// Nodes that share what they find, and have agreed on who checks what.
+    /// Starts nodes with shared health checks and waits until they agree on each server's prober.
     fn shared(count: usize) -> Self {
         let farm = Self::start(count, "");
         for index in 0..3 {
@@ -66,7 +67,8 @@ impl Farm {
         assert!(eventually(LIMIT, || what(&self.said(index))), "node {index}:\n{}", self.said(index));
     }
 
-    /// The words of a server: its name, the verdict, what traffic goes by, and who checks it.
+    /// Returns a server's fields in `show cluster health`: name, cluster verdict, local state and
+    /// prober.
     fn words(&self, index: usize, server: usize) -> Vec<String> {
         let (said, name) = (self.said(index), format!("farm/s{server} "));
         let line = said.lines().find(|line| line.starts_with(&name)).unwrap_or_default();
@@ -78,14 +80,14 @@ impl Farm {
         (0..3).find(|index| words.get(3) == Some(&Site::name(*index)))
     }
 
-    /// What traffic of a node goes by.
+    /// Returns whether node `index` reports this cluster verdict and local state for `server`.
     fn is(&self, index: usize, server: usize, verdict: &str, here: &str) -> bool {
         let words = self.words(index, server);
         words.get(1).is_some_and(|word| word == verdict) && words.get(2).is_some_and(|word| word == here)
     }
 }
 
-/// Clients of all nodes, and how many of their requests failed.
+/// Background clients that count total and failed requests.
 struct Load {
     stop: DropGuard,
     asked: Arc<AtomicUsize>,
@@ -115,7 +117,7 @@ impl Load {
         load
     }
 
-    /// Requests, and those of them that failed.
+    /// Stops the clients and returns the total and failed request counts.
     fn stop(self) -> (usize, usize) {
         drop(self.stop);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
@@ -133,13 +135,13 @@ fn each_server_is_checked_by_one_node_and_by_another_when_that_is_killed() {
         let checks = web.checks();
         let prober = farm.prober(0, server).unwrap();
         let by_prober = checks.get(&farm.site.source(prober)).copied().unwrap_or_default();
-        // A busy machine may hold a node up for so long that another takes its place.
+        // On a busy machine a node can stall long enough for another to take over its checks.
         assert!(by_prober > 0, "{checks:?}");
         total += checks.values().sum::<usize>();
     }
-    // Of one HAProxy: 20 or 21 each; of three: three times as many.
+    // One HAProxy would send 20 or 21 checks per server, and three would send three times as many.
     assert!(total < 6 * 21 * 2, "{total}");
-    // A node that happens to check all six servers has saved no check.
+    // Pick a node that does not probe every server, so that it has saved some checks.
     let other = (0..3).find(|index| farm.prober(0, 0) != Some(*index)).unwrap();
     let metrics = ask(farm.site.own(other), "GET /metrics?scope=global", &[], "").unwrap().text();
     assert!(metrics.contains("\nlb_cluster_health_shared 1\n"), "{metrics}");
@@ -154,12 +156,12 @@ fn each_server_is_checked_by_one_node_and_by_another_when_that_is_killed() {
     let left: Vec<_> = (0..3).filter(|index| *index != killed).collect();
     let moved = || left.iter().all(|index| farm.prober(*index, 0).is_some_and(|prober| prober != killed));
     assert!(eventually(LIMIT, moved));
-    // What dies now is found.
+    // A server failure is still detected after the prober has changed.
     farm.webs[0].kill();
     for index in &left {
         assert!(eventually(LIMIT, || farm.is(*index, 0, "down", "down")), "{}", farm.said(*index));
     }
-    // And who comes back learns of it without having seen it.
+    // A restarted node learns of the failure from the other nodes.
     farm.site.start_node(killed);
     assert!(eventually(LIMIT, || farm.is(killed, 0, "down", "down")), "{}", farm.said(killed));
     farm.webs[0].listen();
@@ -179,7 +181,7 @@ fn servers_see_a_third_of_the_checks_of_three_nodes_that_do_not_share() {
     let checks =
         |farm: &Farm| -> Vec<usize> { farm.webs.iter().map(|web| web.checks().values().sum()).collect() };
     let _ = (checks(&shared), checks(&each));
-    // Counted over the same time, so that it does not matter how busy the machine is.
+    // Count both over the same interval, so that machine load does not affect the ratio.
     sleep(INTER * 40);
     let (one, three) = (checks(&shared), checks(&each));
     for (one, three) in one.iter().zip(&three) {
@@ -209,7 +211,7 @@ fn what_one_node_alone_cannot_reach_is_down_for_it_alone() {
         assert!(eventually(LIMIT, || farm.is(index, 0, "up", "up")), "{}", farm.said(index));
     }
     let (asked, failed) = load.stop();
-    // A request that was under way on a connection that was cut is lost: one of each client of that node.
+    // Requests in flight on the cut connections fail: at most one per client of that node.
     assert!(failed <= CLIENTS, "{failed} of {asked} requests failed");
     let events = farm.site.command(prober, "show cluster events");
     assert!(events.contains("nodes see server farm/s0 differently"), "{events}");

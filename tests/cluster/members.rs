@@ -1,4 +1,4 @@
-//! Nodes that come, go and take another's place while the others run.
+//! Adding, removing and replacing nodes in a running cluster.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::watch::Watch;
@@ -12,7 +12,7 @@ fn a_cluster_grows_and_shrinks_and_a_removed_node_is_heard_no_more() {
     let watch = Watch::start(site.front);
     let new = site.grow();
     site.start_node(new);
-    // Nobody talks to a stranger, and so it knows of nobody.
+    // The members ignore a node that has not been added, so it remains a learner.
     site.shows(new, "show cluster", "\nnode: lb4, learner, ");
     let added = format!("cluster add-node {} {}", Site::name(new), site.link(new));
     assert_eq!(site.command(holder, &added), "\n");
@@ -30,14 +30,14 @@ fn a_cluster_grows_and_shrinks_and_a_removed_node_is_heard_no_more() {
             site.command(index, "show cluster")
         );
     }
-    // What it still says is a stranger's word.
+    // The members ignore messages from the removed node.
     site.shows(gone, "show cluster", "\nquorum: no\n");
     site.says(gone, "this node was taken out of the cluster");
     assert_eq!(watch.stop().holders(), [Site::name(holder)]);
     let told = site.command(holder, "cluster remove-node lb9");
     assert!(told.contains("The cluster has no node 'lb9'."), "{told}");
 
-    // Two of the three that are left are a majority, and the new one may hold.
+    // Two of the three remaining nodes form a quorum, and the new node can hold the VIP.
     let third = (0..3).find(|index| *index != holder && *index != gone).unwrap();
     site.end(third, Signal::SIGKILL);
     assert_eq!(site.holder(), holder);
@@ -56,7 +56,7 @@ fn an_emptied_node_is_taken_in_again_in_place_of_the_one_that_it_was() {
     let added = format!("cluster add-node {} {}", Site::name(lost), site.link(lost));
     assert_eq!(site.command(site.holder(), &added), "\n");
     site.shows(lost, "show cluster", " follower, term ");
-    // Its vote counts: with the third node gone, the two are a majority.
+    // The re-added node can vote: with the third node down, the two form a quorum.
     let holder = site.holder();
     let third = (0..3).find(|index| *index != holder && *index != lost).unwrap();
     site.end(third, Signal::SIGKILL);

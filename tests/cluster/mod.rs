@@ -1,7 +1,9 @@
-//! Three lb processes that elect a leader, on loopback addresses, with a virtual address that they hold by listening on it.
+//! Tests with three lb processes that elect a leader on loopback addresses and hold a VIP by
+//! listening on it.
 //!
-//! Their clients note who answered when. What must never be seen: an answer of one node after another has answered, without
-//! a hand-over back; a failure outside of a change of holders.
+//! Clients record which node responded and when. Two things must never happen: a response from a
+//! node after another has taken over, unless the VIP was handed back, and a failed request outside
+//! a failover.
 
 mod alone;
 mod far;

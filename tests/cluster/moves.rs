@@ -1,14 +1,15 @@
-//! The address moves when its holder dies, and when it is told to end.
+//! The VIP moves when its holder is killed or stopped.
 
 use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
 use nix::sys::signal::Signal;
 use std::time::Duration;
 
-/// Ends the holder by a signal: another answers, and requests fail in between alone.
+/// Stops the holder with `signal` and checks that another node takes over and requests fail only in
+/// between. Returns the old and new holder.
 fn moves_by(site: &mut Site, signal: Signal) -> (usize, usize) {
     let first = site.holder();
-    // A soft stop passes over requests for connections at its end, which systems repeat after a second.
+    // A soft stop drops SYNs just before it ends, and the client retransmits them after a second.
     let patience = if signal == Signal::SIGUSR1 { 3 } else { 1 };
     let watch = Watch::waiting(site.front, Duration::from_secs(patience));
     watch.wait_for_responses(&Site::name(first));
@@ -25,7 +26,7 @@ fn moves_by(site: &mut Site, signal: Signal) -> (usize, usize) {
 fn a_killed_holder_is_replaced_and_a_terminated_one_hands_over() {
     let mut site = Site::start();
     let (killed, _) = moves_by(&mut site, Signal::SIGKILL);
-    // It comes back, and changes nothing.
+    // Restarting the killed node does not move the VIP.
     let watch = Watch::start(site.front);
     site.start_node(killed);
     site.says(killed, " leads, term ");

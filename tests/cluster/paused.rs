@@ -1,4 +1,4 @@
-//! A holder that is stopped, for longer than its lease, and goes on.
+//! A holder that is suspended with SIGSTOP for longer than its lease and then resumed.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::watch::Watch;
@@ -21,7 +21,8 @@ fn one_that_was_paused_does_not_answer_after_its_lease() {
     let watch = Watch::start(site.front);
     watch.wait_for_responses(&Site::name(first));
     site.signal(first, Signal::SIGSTOP);
-    // Its kernel takes some of the connections until it wakes: who does not answer, is not believed.
+    // The suspended node's kernel still accepts some connections, so wait for an actual response
+    // from another node.
     let second = site.holder_among(|index| index != first);
     kept.write_all(REQUEST).unwrap();
     site.signal(first, Signal::SIGCONT);
@@ -29,7 +30,7 @@ fn one_that_was_paused_does_not_answer_after_its_lease() {
     site.says(first, "its lease is over.");
     watch.wait_for_responses(&Site::name(second));
 
-    // Nothing came, not even an end that looks orderly.
+    // The old connection must be reset, with neither a response nor a clean close.
     let end = kept.read(&mut buffer);
     assert!(end.is_err(), "{end:?} {}", String::from_utf8_lossy(&buffer));
     let seen = watch.stop();

@@ -1,4 +1,4 @@
-//! `prefer` and `notify`.
+//! The `prefer` and `notify` cluster directives.
 
 use crate::cluster::site::{LIMIT, Site};
 use lb_harness::eventually;
@@ -7,10 +7,10 @@ use std::fs;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// A preferred node must have been fit for so long.
+/// Time for which a preferred node must be healthy before it takes over.
 const WAIT: Duration = Duration::from_secs(10);
 
-/// What the nodes were told, each in a line: node, event and term.
+/// Returns the node, event and term of each notification that the script logged.
 fn told(site: &Site) -> Vec<(String, String, u64)> {
     let text = fs::read_to_string(site.path("told")).unwrap_or_default();
     let line = |line: &str| {
@@ -25,7 +25,8 @@ fn a_preferred_node_takes_over_after_a_while_and_moves_are_told() {
     let mut site = Site::new();
     let (script, log) = (site.path("moved"), site.path("told"));
     let text = format!("#!/bin/sh\necho $LB_NODE $* >> {}\n", log.display());
-    // By another process: no descriptor of this one is open for writing when it is run.
+    // Write the script from a child process: executing a file that this process has open for
+    // writing would fail with ETXTBSY.
     let write = "cat > \"$0\" <<'E'\n".to_owned() + &text + "E\nchmod 700 \"$0\"";
     assert!(Command::new("sh").args(["-ec", &write]).arg(&script).status().unwrap().success());
     site.say(&format!(" prefer lb2\n notify {} timeout 2s\n", script.display()));
@@ -51,7 +52,7 @@ fn a_preferred_node_takes_over_after_a_while_and_moves_are_told() {
         let own: Vec<_> = all.iter().filter(|(node, ..)| *node == Site::name(index)).collect();
         for pair in own.windows(2) {
             let ((_, before, earlier), (_, after, later)) = (pair[0], pair[1]);
-            // One that was killed had nobody to tell.
+            // A killed node sends no "released" notification.
             let follows = earlier < later || earlier == later && before == "acquired" && after == "released";
             assert!(follows, "{all:?}");
         }

@@ -1,4 +1,5 @@
-//! `lb cluster push` with three nodes: a file that all take, that one refuses, that is taken back, and that a node takes later.
+//! `lb cluster push` on three nodes: a configuration that is accepted, rejected by one node, rolled
+//! back, or applied late by a node that was down.
 
 use crate::cluster::site::LIMIT;
 use crate::cluster::watch::{Watch, ask};
@@ -17,9 +18,9 @@ struct Fleet {
     dir: TempDir,
     own: Vec<SocketAddr>,
     links: Vec<SocketAddr>,
-    /// An address of each node that a file may name.
+    /// A spare address per node, available to the configuration as `$MORE`.
     more: Vec<SocketAddr>,
-    /// All but what changes.
+    /// The `cluster` section, which is the same in every configuration version.
     section: String,
     web: Web,
     nodes: Vec<Option<Proxy>>,
@@ -50,7 +51,7 @@ impl Fleet {
         fleet
     }
 
-    /// A file whose nodes answer with that word.
+    /// Returns a configuration whose frontend responds with `word`.
     fn text(&self, word: &str, lines: &str) -> String {
         format!(
             "global\n localpeer \"$NODE\"\n nbthread 1\n stats socket \"$PLACE/$NODE.sock\" level admin cluster-write\n\
@@ -66,7 +67,7 @@ impl Fleet {
     }
 
     fn start_node(&mut self, index: usize) {
-        // Each in a folder of its own, so that messages say the same.
+        // Run each node in its own directory, so that messages show the same relative path.
         let folder = self.dir.path().join(format!("at{index}"));
         let launch =
             Launch::server(crate::lb()).arg("-db").arg("-C").arg(folder).arg("-f").arg("haproxy.cfg");
@@ -93,7 +94,7 @@ impl Fleet {
         command(&self.socket(index), line, LIMIT).unwrap_or_default()
     }
 
-    /// Pushes a text by a node; the exit code, and what was written.
+    /// Pushes the configuration `text` through node `index`. Returns the exit code and output.
     fn push(&self, index: usize, text: &str, options: &str) -> (i32, String) {
         let file = self.dir.path().join(format!("new{index}"));
         fs::write(&file, text).unwrap();
@@ -108,7 +109,7 @@ impl Fleet {
         (pushed.status.code().unwrap(), String::from_utf8(text).unwrap())
     }
 
-    /// Pushes a file, once a majority is there to decide.
+    /// Pushes a configuration, retrying until there is a quorum to commit it, and asserts success.
     fn push_well(&self, index: usize, text: &str, options: &str) -> String {
         let mut said = String::new();
         let done = eventually(LIMIT, || {
@@ -128,7 +129,8 @@ impl Fleet {
         self.nodes.iter().flatten().map(Proxy::stderr).collect()
     }
 
-    /// All nodes that run answer with that word, and those files say it.
+    /// Asserts that every running node responds with `word` and that its configuration file
+    /// contains `text`.
     fn assert_runs(&self, word: &str, text: &str) {
         for index in (0..3).filter(|index| self.nodes[*index].is_some()) {
             let runs = eventually(LIMIT, || ask(self.own[index]).as_deref() == Some(word));
@@ -161,14 +163,14 @@ fn all_nodes_take_a_file_or_none_does() {
     let (code, said) = fleet.push(1, &two, "");
     assert!(code == 0 && said.contains("Version 1 runs on lb1, lb2 and lb3 already."), "{said}");
 
-    // A word that nobody knows, and a file without its node.
+    // Reject an unknown keyword, then a configuration that omits one of the nodes.
     let (code, said) = fleet.push(1, &fleet.text("three", " blind *:80"), "");
     assert!(code == 1 && said.contains("lb1, lb2 and lb3 refuse the file:\n[ALERT]"), "{said}");
     assert!(said.contains("unknown keyword 'blind'") && said.ends_with("Nothing was changed.\n"), "{said}");
     let (code, said) = fleet.push(1, &fleet.text("three", "").replace(" node lb3 ", " node lb9 "), "");
     assert!(code == 1 && said.contains("lb3 refuses the file"), "{said}");
 
-    // An address that one node cannot bind shows when that node loads the file.
+    // A bind failure on one node only appears when that node loads the configuration.
     let taken = TcpListener::bind(fleet.more[1]).unwrap();
     let (code, said) = fleet.push(0, &fleet.text("three", " bind \"$MORE\""), "--watch 1");
     assert!(code == 1 && said.contains("lb2 cannot load it:\n"), "{said}");
@@ -177,7 +179,7 @@ fn all_nodes_take_a_file_or_none_does() {
     fleet.assert_runs("two", &two);
     drop(taken);
 
-    // Servers that nobody reaches.
+    // A configuration whose servers are unreachable is rolled back.
     let dead = fleet.text("three", "").replace(&fleet.web.at.to_string(), &fleet.more[0].to_string());
     let (code, said) = fleet.push(2, &dead, "--watch 6");
     assert!(code == 1 && said.contains("of backend b, 0 of 1 servers are up; before, 1 of 1 were"), "{said}");
@@ -189,7 +191,7 @@ fn all_nodes_take_a_file_or_none_does() {
     fleet.assert_runs("three", &dead);
     for watch in watch {
         let seen = watch.stop();
-        // No request has failed meanwhile.
+        // No request failed during the pushes.
         assert!(seen.all_answered(), "{seen:?}");
     }
 }
@@ -214,7 +216,8 @@ fn a_node_that_was_away_makes_up_for_it_and_edits_are_kept() {
     fleet.push_well(0, &four, "--watch 1 --force");
     fleet.assert_runs("four", &four);
 
-    // The leader dies while a version is tried: the next one sees that it is gone, and has the version taken back.
+    // If the leader dies while a version is on trial, the next leader detects this and rolls the
+    // version back.
     let leader = fleet.leader();
     let other = (leader + 1) % 3;
     let (socket, five) = (fleet.socket(other), fleet.text("five", ""));

@@ -1,4 +1,4 @@
-//! Another file for a running node.
+//! Reloading the configuration of a running cluster node.
 
 use crate::cluster::site::Site;
 use crate::cluster::watch::Watch;
@@ -24,7 +24,7 @@ fn a_reload_keeps_the_node_and_names_what_waits_for_a_restart() {
         lb_harness::ask(own, "GET /new", &[], "").is_ok_and(|answer| answer.text() == "new")
     }));
 
-    // A line that would answer for it all the time is refused as at the start.
+    // A wildcard `bind` that would cover the VIP is rejected on reload, as at startup.
     let port = site.front.port();
     fs::write(
         &file,

@@ -1,14 +1,15 @@
-//! The cost of nodes while nothing happens: a measurement, for a machine that has nothing else to do.
+//! Measures the resource usage of an idle cluster. Needs an otherwise idle machine.
 
 use crate::cluster::site::Site;
 use std::fs;
 use std::time::{Duration, Instant};
 
-/// How often each node is looked at, and how long each time.
+/// Number of samples per node, each lasting `TIME`.
 const ROUNDS: usize = 10;
 const TIME: Duration = Duration::from_secs(3);
 
-/// CPU time of all threads of a process in nanoseconds, and how often they have waited.
+/// Returns a process's CPU time in nanoseconds and its voluntary context switches, summed over all
+/// threads.
 fn used(process: u32) -> (f64, f64) {
     let threads = fs::read_dir(format!("/proc/{process}/task")).unwrap().flatten();
     let (mut time, mut waits) = (0.0, 0.0);
@@ -35,7 +36,7 @@ fn rest() {
     site.say("election-timeout 75ms 300ms\n heartbeat 50ms\n");
     (0..3).for_each(|index| site.start_node(index));
     let holder = site.holder();
-    // Nodes compare their files and greet each other at first.
+    // Skip the initial handshakes and configuration comparison.
     std::thread::sleep(Duration::from_secs(10));
     let processes: Vec<_> = (0..3).map(|index| site.node(index).pid()).collect();
     let mut costs = vec![Vec::new(); 3];

@@ -1,4 +1,4 @@
-//! What operators see, on every node, and the command that moves the lead.
+//! Cluster status as shown on each node, and the `cluster step-down` command.
 
 use crate::cluster::site::Site;
 use lb_harness::ask;

@@ -1,4 +1,4 @@
-//! A cluster of three, each node a process of its own.
+//! A three-node test cluster with one process per node.
 
 use crate::cluster::watch::ask;
 use lb_harness::loopback::Network;
@@ -9,34 +9,34 @@ use std::path::PathBuf;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// No wait is longer. A machine that has much else to do may lose a leader in between.
+/// Timeout for every wait. Generous, because a busy machine can cause extra elections.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
-/// The nodes, and where clients find them.
+/// The nodes of a test cluster and their addresses.
 pub(crate) struct Site {
     dir: TempDir,
     /// Holds the virtual addresses and the nodes' source addresses.
     pub(crate) network: Network,
-    /// The virtual address.
+    /// The VIP and its port.
     pub(crate) front: SocketAddr,
     own: Vec<SocketAddr>,
     links: Vec<SocketAddr>,
     nodes: Vec<Option<Proxy>>,
-    /// One that only votes.
+    /// Index of the witness node, which only votes.
     witness: Option<usize>,
-    /// More arguments of each.
+    /// Extra command-line arguments for every node.
     args: Vec<&'static str>,
-    /// More lines of the `cluster` section, and whatever may follow it.
+    /// Extra lines for the `cluster` section, optionally followed by further sections.
     lines: String,
-    /// More lines of the frontend at the virtual address, and what follows it.
+    /// Extra lines for the frontend that binds the VIP.
     pub(crate) served: String,
-    /// Where certificates are; without, nodes share a secret.
+    /// Certificate directory. If `None`, the nodes authenticate with a shared secret.
     pub(crate) keys: Option<PathBuf>,
     work: Vec<SocketAddr>,
 }
 
 impl Site {
-    /// One that is not started.
+    /// Creates a cluster without starting its nodes.
     pub(crate) fn new() -> Self {
         let dir = tempfile::Builder::new().prefix("lbc").tempdir().unwrap();
         std::fs::write(dir.path().join("secret"), "shared by these three alone").unwrap();
@@ -60,12 +60,12 @@ impl Site {
         }
     }
 
-    /// Three that run, one of which answers at the virtual address.
+    /// Starts three nodes and waits until one holds the VIP.
     pub(crate) fn start() -> Self {
         Self::start_with(&[])
     }
 
-    /// Two and a witness.
+    /// Starts two regular nodes and a witness, which has index `witness`.
     pub(crate) fn start_two_and(witness: usize) -> Self {
         let mut site = Self::new();
         site.witness = Some(witness);
@@ -73,7 +73,7 @@ impl Site {
         site
     }
 
-    /// The same as [`Self::start`], with more arguments.
+    /// Like [`Self::start`], with extra command-line arguments.
     pub(crate) fn start_with(args: &[&'static str]) -> Self {
         let mut site = Self::new();
         site.args = args.to_vec();
@@ -92,7 +92,7 @@ impl Site {
         assert!(eventually(LIMIT, agree), "the nodes do not agree on a holder\n{}", self.all_said());
     }
 
-    /// One more node, which is not started.
+    /// Allocates another node without starting it, and returns its index.
     pub(crate) fn grow(&mut self) -> usize {
         self.own.push(loopback::free_port().unwrap());
         self.links.push(loopback::free_port().unwrap());
@@ -101,18 +101,18 @@ impl Site {
         self.nodes.len() - 1
     }
 
-    /// What the runtime API of a node answers.
+    /// Sends a runtime API command to a node and returns the response.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
         command(&self.socket(index), line, LIMIT).unwrap_or_default()
     }
 
-    /// Waits until what a node answers to a command has this in it.
+    /// Waits until a node's response to the command `line` contains `text`.
     pub(crate) fn shows(&self, index: usize, line: &str, text: &str) {
         let shown = eventually(LIMIT, || self.command(index, line).contains(text));
         assert!(shown, "{text:?} is not in\n{}", self.command(index, line));
     }
 
-    /// Adds lines to the `cluster` section, before nodes are started.
+    /// Appends lines to the `cluster` section of nodes started afterwards.
     pub(crate) fn say(&mut self, lines: &str) {
         self.lines += lines;
     }
@@ -121,37 +121,37 @@ impl Site {
         self.dir.path().join(name)
     }
 
-    /// A node's address, and its link.
+    /// Returns the address of a node's own frontend, which does not depend on the VIP.
     pub(crate) fn own(&self, index: usize) -> SocketAddr {
         self.own[index]
     }
 
-    /// A node's runtime API.
+    /// Returns the path of a node's runtime API socket.
     pub(crate) fn socket(&self, index: usize) -> PathBuf {
         self.path(&format!("{}.sock", Self::name(index)))
     }
 
-    /// Where a node listens for the others.
+    /// Returns the address on which a node listens for other nodes.
     pub(crate) fn link(&self, index: usize) -> SocketAddr {
         self.links[index]
     }
 
-    /// A node's name.
     pub(crate) fn name(index: usize) -> String {
         format!("lb{}", index + 1)
     }
 
-    /// One more address of a node: what `%WORK%` in lines is.
+    /// Returns a node's spare address, which replaces `%WORK%` in the extra lines.
     pub(crate) fn work(&self, index: usize) -> SocketAddr {
         self.work[index]
     }
 
-    /// Where a node's connections to servers come from: what `%SOURCE%` in lines is.
+    /// Returns the source address of a node's server connections, which replaces `%SOURCE%` in the
+    /// extra lines.
     pub(crate) fn source(&self, index: usize) -> IpAddr {
         self.network.host(u8::try_from(index + 1).unwrap())
     }
 
-    /// A node's file: both frontends answer with its name.
+    /// Returns a node's configuration. Both frontends respond with the node's name.
     pub(crate) fn config(&self, index: usize) -> String {
         let (name, own, front) = (Self::name(index), self.own[index], self.front);
         let kind = |of| if self.witness == Some(of) { " witness" } else { "" };
@@ -182,7 +182,7 @@ impl Site {
         )
     }
 
-    /// Starts a node, and waits until it serves its own address, or is there for the others.
+    /// Starts a node and waits until its frontend (for a witness, its cluster port) is listening.
     pub(crate) fn start_node(&mut self, index: usize) {
         let launch = Launch::new(crate::lb()).config(&self.config(index));
         let launch = self.args.iter().fold(launch, |launch, word| launch.arg(word));
@@ -194,12 +194,12 @@ impl Site {
         self.nodes[index].as_mut().unwrap()
     }
 
-    /// Sends it, and forgets the node where it ends by it.
+    /// Sends a signal to a node.
     pub(crate) fn signal(&mut self, index: usize, signal: Signal) {
         self.node(index).signal(signal).unwrap();
     }
 
-    /// Ends a node by a signal; what it had written.
+    /// Stops a node with `signal` and returns its stderr.
     pub(crate) fn end(&mut self, index: usize, signal: Signal) -> String {
         self.signal(index, signal);
         let mut node = self.nodes[index].take().unwrap();
@@ -207,7 +207,7 @@ impl Site {
         node.stderr()
     }
 
-    /// Waits until a node has said this and ended by itself; what it had written.
+    /// Waits until a node has logged `text` and exited, and returns its stderr.
     pub(crate) fn says_and_ends(&mut self, index: usize, text: &str) -> String {
         self.says(index, text);
         let mut node = self.nodes[index].take().unwrap();
@@ -215,18 +215,18 @@ impl Site {
         node.stderr()
     }
 
-    /// Who answers at an address.
+    /// Returns the index of the node that responds at `at`, if any.
     pub(crate) fn answers(&self, at: SocketAddr) -> Option<usize> {
         let text = ask(at)?;
         (0..self.nodes.len()).find(|index| Self::name(*index) == text)
     }
 
-    /// Waits for who answers at the virtual address.
+    /// Waits until a node responds on the VIP and returns its index.
     pub(crate) fn holder(&self) -> usize {
         self.holder_among(|_| true)
     }
 
-    /// Waits until one of these does.
+    /// Waits until a node that matches `which` responds on the VIP and returns its index.
     pub(crate) fn holder_among(&self, which: impl Fn(usize) -> bool) -> usize {
         let mut holder = None;
         let found = eventually(LIMIT, || {
@@ -241,7 +241,7 @@ impl Site {
         self.nodes.iter().flatten().map(Proxy::stderr).collect()
     }
 
-    /// Has a holder give the address away, and waits for the next one.
+    /// Makes `holder` step down and returns the next holder.
     pub(crate) fn step_down(&self, holder: usize) -> usize {
         let moved = || self.answers(self.front).is_some_and(|index| index != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
@@ -250,7 +250,7 @@ impl Site {
         self.holder_among(|index| index != holder)
     }
 
-    /// Waits until a node has said this.
+    /// Waits until a node has logged `text`.
     pub(crate) fn says(&mut self, index: usize, text: &str) {
         let node = self.node(index);
         assert!(eventually(LIMIT, || node.stderr().contains(text)), "not said: {text}\n{}", node.stderr());

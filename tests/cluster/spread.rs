@@ -1,4 +1,4 @@
-//! `spread on`: each virtual address has a holder of its own.
+//! `spread on`: each VIP has its own holder.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::watch::Watch;
@@ -6,7 +6,7 @@ use lb_harness::{ask, eventually};
 use nix::sys::signal::Signal;
 use std::net::SocketAddr;
 
-/// Three addresses, and the nodes that answer there.
+/// A cluster with three VIPs.
 struct Spread {
     site: Site,
     fronts: [SocketAddr; 3],
@@ -24,7 +24,7 @@ impl Spread {
         Self { site, fronts }
     }
 
-    /// Waits until these nodes answer at the addresses.
+    /// Waits until each VIP is served by the corresponding node in `holders`.
     fn until(&self, holders: [Option<usize>; 3]) {
         let found = || self.fronts.map(|front| self.site.answers(front));
         assert!(
@@ -52,7 +52,7 @@ fn each_node_holds_one_and_a_dead_one_loses_its_own_alone() {
     let scraped = ask(spread.site.own(1), "GET /metrics", &[], "").unwrap().text();
     assert!(scraped.contains(&metric), "{metric} is not in\n{scraped}");
 
-    // Whether or not the dead node led the cluster, the others keep their addresses.
+    // Whether or not the killed node was the leader, the other nodes keep their VIPs.
     let others = [second, third].map(Watch::start);
     spread.site.end(0, Signal::SIGKILL);
     spread.until([Some(1), Some(1), Some(2)]);
@@ -63,7 +63,7 @@ fn each_node_holds_one_and_a_dead_one_loses_its_own_alone() {
     spread.site.start_node(0);
     spread.until([Some(0), Some(1), Some(2)]);
 
-    // One address is given away, and comes back to the node that should have it.
+    // After a step-down, the VIP returns to its assigned node.
     let watch = Watch::start(first);
     let given = format!("cluster step-down {}", third.ip());
     assert!(spread.site.command(1, &given).contains("This node does not hold"));
@@ -86,7 +86,7 @@ fn an_emptied_node_has_a_vote_on_each_address_again() {
     let added = format!("cluster add-node lb3 {}", spread.site.link(2));
     assert_eq!(spread.site.command(0, &added), "\n");
     spread.until([Some(0), Some(1), Some(2)]);
-    // The two are a majority for all three addresses.
+    // The two remaining nodes form a quorum for all three VIPs.
     spread.site.end(0, Signal::SIGKILL);
     spread.until([Some(1), Some(1), Some(2)]);
 }

@@ -1,10 +1,10 @@
-//! What keeps a node from starting, and what it says then.
+//! Errors that prevent a node from starting, and their messages.
 
 use crate::cluster::site::Site;
 use lb_harness::Launch;
 use std::net::TcpListener;
 
-/// What a program says that must not start.
+/// Starts lb with a configuration that must be rejected, and returns its output.
 fn refused(config: &str) -> String {
     let (status, text) = Launch::new(crate::lb()).config(config).refused().unwrap();
     assert_eq!(status.code(), Some(1), "{text}");

@@ -1,4 +1,5 @@
-//! Nodes restarted one by one, the leader last, as for a new version; and certificates that are renewed meanwhile.
+//! Rolling restart with the leader last, as in an upgrade, and certificate renewal in a running
+//! cluster.
 
 use crate::cluster::site::{LIMIT, Site};
 use crate::cluster::watch::Watch;
@@ -37,7 +38,7 @@ fn sh(script: &str, dir: &Path) {
     assert!(shell.status().unwrap().success(), "{script}");
 }
 
-/// One of a node's metrics.
+/// Returns the value of one of a node's Prometheus metrics.
 fn metric(site: &Site, index: usize, name: &str) -> f64 {
     let text = ask(site.own(index), "GET /metrics?scope=global", &[], "").unwrap().text();
     let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
@@ -53,7 +54,7 @@ fn certificates_are_renewed_by_reloads_without_a_link_lost() {
     let keys = site.path("keys");
     let lb = crate::lb();
     sh(&format!("{lb} cluster keygen keys lb1 lb2 lb3"), keys.parent().unwrap());
-    // One that ends in some days.
+    // Give lb1 a certificate that expires in six days.
     sh(
         "openssl req -new -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -subj /CN=lb1 -out csr
          printf 'subjectAltName=DNS:lb1\nextendedKeyUsage=clientAuth,serverAuth\n' >extensions
@@ -81,7 +82,7 @@ fn certificates_are_renewed_by_reloads_without_a_link_lost() {
     assert!(all_seen, "of {before:?}, these were closed: {missing:?}");
     let days = || metric(&site, 0, "lb_cluster_certificate_days");
     assert!(eventually(LIMIT, || days() > 30.0), "{}", days());
-    // New ones are made with what is new.
+    // New connections use the renewed certificates.
     let other = (0..3).find(|index| *index != site.holder()).unwrap();
     site.end(other, Signal::SIGKILL);
     site.start_node(other);

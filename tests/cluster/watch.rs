@@ -1,4 +1,4 @@
-//! Clients that ask at the virtual address all the time, each request on a connection of its own, and note what came.
+//! Clients that continuously send requests to the VIP, one per connection, and record the results.
 
 use crate::cluster::site::LIMIT;
 use lb_harness::{eventually, glance};
@@ -9,24 +9,24 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Clients at once.
+/// Number of concurrent clients.
 const CLIENTS: usize = 3;
-/// How long a client waits for an answer.
+/// Default response timeout.
 const PATIENCE: Duration = Duration::from_millis(500);
 
 /// Responses that [`Watch::wait_for_responses`] waits for. On an idle machine they take about 300 ms.
 const SAMPLE: usize = 400;
 
-/// One request.
+/// Timing and outcome of one request.
 #[derive(Clone, Debug)]
 pub(crate) struct Asked {
     pub(crate) begun: Instant,
     pub(crate) ended: Instant,
-    /// Who answered; none: it failed.
+    /// Name of the responding node, or `None` if the request failed.
     pub(crate) by: Option<String>,
 }
 
-/// The clients at work.
+/// Handle to the running clients.
 pub(crate) struct Watch {
     stop: DropGuard,
     seen: Arc<Mutex<Vec<Asked>>>,
@@ -38,7 +38,7 @@ impl Watch {
         Self::waiting(at, PATIENCE)
     }
 
-    /// Clients that wait for so long.
+    /// Starts clients with a custom response timeout.
     pub(crate) fn waiting(at: SocketAddr, patience: Duration) -> Self {
         let (stop, seen) = (CancellationToken::new(), Arc::new(Mutex::new(Vec::new())));
         let client = |_| {
@@ -70,7 +70,7 @@ impl Watch {
         );
     }
 
-    /// The answers and failures, in the order in which the requests ended.
+    /// Stops the clients and returns their requests in order of completion.
     pub(crate) fn stop(self) -> Seen {
         drop(self.stop);
         self.clients.into_iter().for_each(|client| client.join().unwrap());
@@ -80,16 +80,16 @@ impl Watch {
     }
 }
 
-/// Asks once.
+/// Sends one request and returns the name of the responding node.
 pub(crate) fn ask(at: SocketAddr) -> Option<String> {
     glance(at, PATIENCE)
 }
 
-/// What was seen.
+/// All requests made by a [`Watch`].
 pub(crate) struct Seen(Vec<Asked>);
 
 impl fmt::Debug for Seen {
-    /// Who answered how often in a row, and when the last of them did.
+    /// Prints each run of consecutive responses from one node, with its length and time span.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(start) = self.0.iter().map(|asked| asked.begun).min() else { return f.write_str("nothing") };
         for run in self.0.chunk_by(|a, b| a.by == b.by) {
@@ -103,8 +103,9 @@ impl fmt::Debug for Seen {
 }
 
 impl Seen {
-    /// Lists the nodes that responded, in order. A request that was already in flight when a new holder first
-    /// responded says nothing about the order: its client may have been descheduled before it noted the time.
+    /// Lists the nodes that responded, in order. A request that was already in flight when a new
+    /// holder first responded is ignored, because its client may have been descheduled before it
+    /// recorded the time.
     pub(crate) fn holders(&self) -> Vec<&str> {
         let mut holders: Vec<&str> = Vec::new();
         let mut changed: Option<Instant> = None;
@@ -127,8 +128,8 @@ impl Seen {
         holders
     }
 
-    /// Nobody answered after another had, and what failed did between the last request that the first one answered and the
-    /// second one's first answer.
+    /// Asserts that the VIP moved exactly once, and that requests failed only between the last one
+    /// served by `from` and the first response from `to`.
     pub(crate) fn assert_one_move(&self, from: &str, to: &str) {
         assert_eq!(self.holders(), [from, to], "{self:?}");
         let last = self.by(from).map(|asked| asked.begun).max().unwrap();
@@ -142,12 +143,12 @@ impl Seen {
         self.0.iter().filter(move |asked| asked.by.as_deref() == Some(name))
     }
 
-    /// No request has failed.
+    /// Returns whether there were requests and none of them failed.
     pub(crate) fn all_answered(&self) -> bool {
         !self.0.is_empty() && self.0.iter().all(|asked| asked.by.is_some())
     }
 
-    /// This one answered all.
+    /// Asserts that the node `name` served every request.
     pub(crate) fn assert_all_by(&self, name: &str) {
         assert!(self.0.iter().all(|asked| asked.by.as_deref() == Some(name)), "{self:?}");
         assert!(!self.0.is_empty());

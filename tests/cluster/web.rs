@@ -1,4 +1,5 @@
-//! A server behind the nodes: it counts who checks it, can be killed, and can be out of reach for one of them.
+//! A backend server that counts health checks per source, and can be killed or made unreachable for
+//! one node.
 
 use lb_harness::loopback;
 use std::collections::HashMap;
@@ -8,7 +9,7 @@ use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 
-/// One.
+/// Handle to a running backend server.
 pub(crate) struct Web {
     pub(crate) at: SocketAddr,
     state: Arc<Mutex<State>>,
@@ -17,9 +18,9 @@ pub(crate) struct Web {
 
 #[derive(Default)]
 struct State {
-    /// Checks, by where they came from.
+    /// Number of health checks per source address.
     checks: HashMap<IpAddr, usize>,
-    /// From there connections are reset.
+    /// Source address whose connections are closed.
     cut: Option<IpAddr>,
     open: Vec<TcpStream>,
 }
@@ -36,7 +37,7 @@ impl Web {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Listens, after the start or a kill.
+    /// Starts listening, initially or after a kill.
     pub(crate) fn listen(&mut self) {
         let listener = TcpListener::bind(self.at).unwrap();
         let stopped = Arc::new(AtomicBool::new(false));
@@ -60,17 +61,17 @@ impl Web {
         });
     }
 
-    /// Nobody listens any more, and all connections end.
+    /// Stops listening and closes all connections.
     pub(crate) fn kill(&self) {
         self.stopped.store(true, SeqCst);
-        // Wakes the thread, which then sees that it is over.
+        // Wake the accept thread so that it notices the stop flag.
         let _ = TcpStream::connect(self.at);
         for stream in self.state().open.drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
     }
 
-    /// Who comes from there gets no answer.
+    /// Closes all current and future connections from `from`. `None` lifts the block.
     pub(crate) fn cut(&self, from: Option<IpAddr>) {
         let mut state = self.state();
         state.cut = from;
@@ -80,7 +81,7 @@ impl Web {
         }
     }
 
-    /// The checks since the last look, by where they came from.
+    /// Returns the health checks per source address since the previous call.
     pub(crate) fn checks(&self) -> HashMap<IpAddr, usize> {
         std::mem::take(&mut self.state().checks)
     }

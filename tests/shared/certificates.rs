@@ -1,4 +1,4 @@
-//! Certificates and tickets, which nodes have alike without a log.
+//! Replication of certificates and TLS ticket keys, which bypasses the Raft log.
 
 use crate::shared::trio::{ALL, LIMIT, Trio};
 use crate::tls::acme::server as acme;
@@ -8,8 +8,8 @@ use lb_harness::{ask, eventually, loopback};
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Has all nodes serve TLS, each at an address of its own, with the certificate of a file; and each at another one what a
-/// server of its own says, which is the first node.
+/// Gives each node a TLS frontend with the certificate in `file`, and a plain frontend that
+/// forwards to the first node over TLS. Returns the addresses of both.
 fn serve(trio: &mut Trio, file: &Path) -> (Vec<SocketAddr>, Vec<SocketAddr>) {
     let ports = || ALL.iter().map(|_| loopback::free_port().unwrap()).collect::<Vec<_>>();
     let (at, through) = (ports(), ports());
@@ -47,7 +47,8 @@ fn what_one_node_is_told_all_show() {
     assert!(answer.contains("Success!"), "{answer}");
     let all_show = |name: &str| at.iter().all(|at| shown(*at) == name);
     assert!(eventually(LIMIT, || all_show("new.test")));
-    // A node that starts hears of it, and one that reads its file again knows what is newer.
+    // A restarted node receives the new certificate, and a reload does not revert to the older
+    // file.
     trio.kill(2);
     trio.start_node(2);
     trio.reload(0);
@@ -56,7 +57,7 @@ fn what_one_node_is_told_all_show() {
     std::fs::copy(newer, &file).unwrap();
     trio.reload(0);
     assert!(eventually(LIMIT, || shown(at[0]) == "newer.test"));
-    // No disk has the key.
+    // The private key must not be in any node's Raft log.
     let key = new.split("PRIVATE KEY-----").nth(1).unwrap().trim().as_bytes()[40..80].to_vec();
     for index in ALL {
         let kept = std::fs::read(trio.data(index).join("log.redb")).unwrap();
@@ -74,7 +75,7 @@ fn sessions_go_on_at_another_node() {
         trio.ask(0, &format!("set server through/s addr {} port {}", to.ip(), to.port()));
         ask(through[0], "GET /", &["Connection: close"], "").is_ok_and(|answer| answer.text() == "1")
     };
-    // A leader has to be there for a while before it gives all the same secrets.
+    // The leader only distributes ticket keys after it has been stable for a while.
     assert!(eventually(LIMIT, || {
         resumes(at[0]);
         resumes(at[0]) && resumes(at[1]) && resumes(at[2])
@@ -107,6 +108,6 @@ fn one_node_asks_an_authority_for_all() {
     assert!(eventually(LIMIT, all), "{}", ALL.map(|index| trio.told(index)).concat());
     let is_stored = |index: &usize| folder.path().join(format!("site{index}.pem")).exists();
     assert!(eventually(LIMIT, || ALL.iter().all(is_stored)), "every node writes the certificate");
-    // A busy machine may change its leader meanwhile; but not each has asked for itself.
+    // A leader change on a busy machine can create a second account, but not one per node.
     assert!(server.state.lock().unwrap().accounts.len() < ALL.len());
 }

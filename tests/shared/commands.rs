@@ -1,9 +1,9 @@
-//! Each command, said to each node in turn as tools do.
+//! Replicated runtime API commands, each sent to every node in turn as existing HAProxy tools do.
 
 use crate::shared::trio::{ALL, LIMIT, Trio, said};
 use lb_harness::eventually;
 
-/// Says a command to all nodes in turn: each answers this.
+/// Sends a command to every running node and asserts that each responds with `expected`.
 fn tell_all(trio: &Trio, line: &str, expected: &str) {
     for index in trio.running() {
         assert_eq!(trio.ask(index, line), expected, "{line}, node {index}\n{}", trio.told(index));
@@ -51,7 +51,7 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
         let line = line.replace("MAP", &map);
         tell_all(&trio, &line, expected);
     }
-    // Only the first node moves it.
+    // Only the first command changes the address; the second node already has the change.
     for (index, said) in
         ["IP changed from '127.0.0.3' to '127.0.0.9' by 'stats socket command'", "nothing changed"]
             .iter()
@@ -59,7 +59,7 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
     {
         assert_eq!(trio.ask(index, "set server b/s3 addr 127.0.0.9"), format!("{said}\n\n"));
     }
-    // A tool that prepares on one node, and fills and commits on all.
+    // A tool may prepare a map version on one node, then fill and commit it on all.
     assert_eq!(trio.ask(1, &format!("prepare map {map}")), "New version created: 1\n\n");
     tell_all(&trio, &format!("add map @1 {map} x 1"), "\n");
     tell_all(&trio, &format!("commit map @1 {map}"), "\n");
@@ -67,14 +67,14 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
     alike(&trio);
     assert!(trio.state(0).starts_with("x 1\n"), "{}", trio.state(0));
 
-    // One entry by the number that one node gives it.
+    // Address a map entry by its node-local ID.
     let shown = trio.ask(2, &format!("show map {map}"));
     let id = shown.split(' ').next().unwrap();
     assert_eq!(trio.ask(2, &format!("set map {map} #{id} 2")), "\n");
     alike(&trio);
     assert!(trio.state(0).starts_with("x 2\n"), "{}", trio.state(0));
 
-    // This node only, and who may not.
+    // `@local` affects one node only, and replicated changes require `cluster-write`.
     assert_eq!(trio.ask(0, "@local set weight b/s1 3"), "\n");
     assert_eq!(trio.ask(0, "get weight b/s1"), "3 (initial 1)\n\n");
     assert_eq!(trio.ask(1, "get weight b/s1"), "7 (initial 1)\n\n");
@@ -90,7 +90,7 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
     assert!(events.contains(told) && events.contains(&socket), "{told}{socket}\n{events}");
     assert!(!events.contains("topsecret"), "{events}");
 
-    // All end at once, and begin again.
+    // The state survives a restart of all nodes at once.
     let before = trio.state(0);
     ALL.iter().for_each(|index| trio.kill(*index));
     ALL.iter().for_each(|index| trio.start_node(*index));
@@ -98,7 +98,8 @@ fn what_one_is_told_all_know_and_a_repetition_is_a_success() {
     alike(&trio);
     assert_eq!(trio.state(0), before);
 
-    // A reload of the same file changes nothing; a changed value counts.
+    // Reloading an unchanged configuration keeps the state. A changed section is reported as a
+    // difference between nodes.
     trio.reload(0);
     alike(&trio);
     assert_eq!(trio.state(0), before);

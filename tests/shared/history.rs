@@ -1,4 +1,5 @@
-//! Clients of all nodes at once, while leaders are killed and come back: each key of a map is a register.
+//! Linearizability test: concurrent clients use all nodes while leaders are killed and restarted.
+//! Each map key acts as a register.
 
 use crate::shared::linear::{Act, Operation, is_linearizable};
 use crate::shared::trio::{ALL, Trio, said};
@@ -12,24 +13,24 @@ use tokio_util::sync::CancellationToken;
 
 const CLIENTS: usize = 4;
 const KEYS: [&str; 2] = ["a", "b"];
-/// Between two faults.
+/// Interval between injected faults.
 const PAUSE: Duration = Duration::from_secs(3);
 
-/// What clients share.
+/// State shared by the client threads.
 struct Desk {
     sockets: Vec<PathBuf>,
     map: String,
     next: AtomicU64,
     seen: Mutex<Vec<(usize, Operation)>>,
-    /// Writes that were answered as made; as not made; reads that may have been old, or had no answer.
+    /// Counts of committed writes, rejected writes, and stale or failed reads.
     counts: [AtomicU64; 3],
 }
 
 impl Desk {
-    /// One operation on one key by way of one node.
+    /// Reads or writes one key through one node and records the operation.
     fn act(&self, key: usize, node: usize, write: bool) {
         let (name, map) = (KEYS[key], &self.map);
-        // One that is dead is asked nothing.
+        // Skip a node that is down.
         if UnixStream::connect(&self.sockets[node]).is_err() {
             return;
         }
@@ -40,7 +41,8 @@ impl Desk {
                 said(&self.sockets[node], &format!("set map {map} {name} {value}")).unwrap_or_default();
             let answered = Instant::now();
             if answer.starts_with("Not committed") {
-                // It must never be seen.
+                // Leave a rejected write out of the history, so that any read of its value fails
+                // the check.
                 self.counts[1].fetch_add(1, Ordering::Relaxed);
                 return;
             }

@@ -1,10 +1,11 @@
-//! How long a command takes with three nodes, by way of the leader and of a follower (`just latency`).
+//! Measures command latency in a three-node cluster, through the leader and through a follower
+//! (`just latency`).
 
 use crate::shared::trio::{ALL, Trio};
 use std::time::{Duration, Instant};
 
 const COMMANDS: usize = 1000;
-/// What is promised, for the median and for 99 of 100.
+/// Target median and 99th percentile latency.
 const PROMISED: [Duration; 2] = [Duration::from_millis(5), Duration::from_millis(50)];
 
 #[test]

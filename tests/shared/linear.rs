@@ -1,27 +1,30 @@
-//! Whether a history of one register is linearizable: whether each operation can have happened at one instant between its
-//! call and its answer. (The search of Wing and Gong, with Lowe's memory of states that were visited.)
+//! Linearizability checker for a single register: each operation must appear to take effect at one
+//! instant between its call and its response. Uses the Wing and Gong search with Lowe's
+//! memoisation.
 
 use std::collections::HashSet;
 use std::time::Instant;
 
-/// What was done to the register.
+/// A read or write of the register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Act {
     Write(u64),
-    /// It was read, and had this value.
+    /// A read that returned this value.
     Read(u64),
 }
 
-/// One operation.
+/// A register operation with its call and response times.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Operation<T = Instant> {
     pub(crate) act: Act,
     pub(crate) called: T,
-    /// When it was answered; none: it may happen at any time after its call, or never.
+    /// Time of the response. If `None`, the operation may take effect at any time after its call,
+    /// or never.
     pub(crate) answered: Option<T>,
 }
 
-/// True when it is, from this value on. No two writes are of the same value.
+/// Returns whether `history` is linearizable from the initial value `first`. All written values
+/// must be distinct.
 pub(crate) fn is_linearizable<T: Ord + Copy>(history: &[Operation<T>], first: u64) -> bool {
     let read: HashSet<_> = history
         .iter()
@@ -30,7 +33,7 @@ pub(crate) fn is_linearizable<T: Ord + Copy>(history: &[Operation<T>], first: u6
             Act::Write(_) => None,
         })
         .collect();
-    // What has no answer and was not seen need not have happened.
+    // Ignore unacknowledged writes that were never read, since they may not have happened.
     let counts = |operation: &&Operation<T>| {
         operation.answered.is_some() || matches!(operation.act, Act::Write(value) if read.contains(&value))
     };
@@ -40,7 +43,8 @@ pub(crate) fn is_linearizable<T: Ord + Copy>(history: &[Operation<T>], first: u6
     let mut open = vec![(vec![false; operations.len()], first)];
     while let Some((done, value)) = open.pop() {
         let left = || operations.iter().zip(&done).enumerate().filter(|(_, (_, done))| !**done);
-        // What is not done happens no later than the first answer of it.
+        // The next operation must have been called before the earliest response among those
+        // remaining.
         let Some(limit) = left().filter_map(|(_, (operation, _))| operation.answered).min() else {
             return true;
         };
@@ -89,10 +93,10 @@ mod tests {
             (Read(1), 5, Some(6)),
         ]);
         assert!(is_linearizable(&good, 0));
-        // An old value after a newer one was read.
+        // Stale read: an old value is read after a newer one.
         let back = history(&[(Write(1), 0, Some(9)), (Read(1), 1, Some(2)), (Read(0), 3, Some(4))]);
         assert!(!is_linearizable(&back, 0));
-        // An answered write that is not seen.
+        // An acknowledged write is not visible to a later read.
         assert!(!is_linearizable(&history(&[(Write(1), 0, Some(1)), (Read(0), 2, Some(3))]), 0));
     }
 

@@ -1,4 +1,5 @@
-//! Three lb processes on loopback that are told things by their runtime API: what one knows, all know, in one order, and keep.
+//! Replication tests with three lb processes on loopback: runtime API changes reach every node in
+//! the same order and persist.
 
 mod certificates;
 mod commands;

@@ -1,4 +1,4 @@
-//! A tool that says a thousand commands to all nodes, while one of them is killed and comes back.
+//! Simulates a tool that sends 1,000 commands to every node while one node is killed and restarted.
 
 use crate::shared::trio::{ALL, LIMIT, Trio};
 use lb_harness::eventually;
@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 const COMMANDS: usize = 1000;
 const NODE: usize = 1;
 
-/// What one HAProxy would have.
+/// The state that a single HAProxy would have after the same commands.
 #[derive(Default)]
 struct Model {
     weights: BTreeMap<String, usize>,
     map: BTreeMap<String, String>,
 }
 
-/// The command of a step, and what it does.
+/// Returns command number `number` and applies it to `model`.
 fn step(number: usize, map: &str, model: &mut Model) -> String {
     let key = format!("k{}", number * 7 % 23);
     let value = format!("v{number}");
@@ -54,7 +54,7 @@ fn a_loop_over_all_nodes_leaves_what_one_haproxy_would_have() {
             trio.start_node(NODE);
         }
         let line = step(number, &map, &mut model);
-        // As a tool does that wants to be heard: again, until one has said that it is done.
+        // Retry like a real tool would, until at least one node confirms the command.
         let done = || {
             let answers = ALL.map(|index| trio.ask(index, &line));
             unanswered += answers.iter().filter(|answer| answer.as_str() != "\n").count();

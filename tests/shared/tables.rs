@@ -1,4 +1,4 @@
-//! A stick table in which all nodes count.
+//! A cluster-wide stick table whose counters sum over all nodes.
 
 use crate::shared::trio::{ALL, LIMIT, Trio};
 use lb_harness::{ask, eventually};
@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Lets through 30 requests for a path, whatever nodes they come to.
+/// Backend lines that allow 30 requests per path across all nodes.
 const LINES: &str = " stick-table type string len 32 size 1000 store http_req_cnt,conn_cur,gpt0,gpc0 cluster\n \
                      http-request track-sc0 path\n http-request return status 429 if { sc_get_gpc0(0) ge 30 }\n \
                      http-request sc-inc-gpc0(0)\n http-request return status 200\n";
@@ -22,7 +22,7 @@ fn a_limit_holds_whatever_node_is_asked() {
     }
     let request =
         |index: usize, path: &str| ask(trio.front(index), &format!("GET /b/{path}"), &[], "").unwrap().status;
-    // All nodes at once, as fast as they answer.
+    // Send requests to all nodes concurrently, as fast as possible.
     let passed = AtomicU32::new(0);
     thread::scope(|scope| {
         for index in ALL {
@@ -38,7 +38,8 @@ fn a_limit_holds_whatever_node_is_asked() {
             });
         }
     });
-    // Who compares before counting lets one more through for each other node.
+    // Each node checks the limit before incrementing, so each of the other two nodes may let one
+    // extra request through.
     assert!((30..=32).contains(&passed.into_inner()), "{}", trio.ask(0, "show table b"));
 
     let counted = |trio: &Trio, index: usize| {
@@ -58,7 +59,8 @@ fn a_limit_holds_whatever_node_is_asked() {
             trio.ask(index, "show table b")
         );
     }
-    // Who dies takes what it has counted along, and hears of the others when it comes back.
+    // A killed node's share of the count is lost. After restarting, it receives the other nodes'
+    // shares.
     trio.kill(1);
     trio.start_node(1);
     trio.settle();
@@ -80,7 +82,7 @@ fn a_limit_holds_whatever_node_is_asked() {
     }
 }
 
-/// Lets through so many a second.
+/// Returns backend lines that allow `limit` requests per second.
 fn rate(limit: u32) -> String {
     format!(
         " stick-table type string len 32 size 1000 store gpc0,gpc0_rate(1s) cluster\n http-request track-sc0 path\n \
@@ -89,7 +91,7 @@ fn rate(limit: u32) -> String {
     )
 }
 
-/// How long it is counted.
+/// Duration of the measurement, in seconds.
 const SECONDS: u64 = 10;
 
 #[test]

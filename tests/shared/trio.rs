@@ -1,4 +1,4 @@
-//! A cluster of three, and what their sockets answer.
+//! A three-node cluster controlled through its runtime API sockets.
 
 use lb_harness::{Launch, Proxy, eventually, loopback};
 use nix::sys::signal::Signal;
@@ -8,33 +8,34 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// No wait is longer. A machine that has much else to do may lose a leader in between.
+/// Timeout for every wait. Generous, because a busy machine can cause extra elections.
 pub(crate) const LIMIT: Duration = Duration::from_secs(60);
-/// All nodes.
+/// Indexes of all nodes.
 pub(crate) const ALL: [usize; 3] = [0, 1, 2];
 
-/// The nodes.
+/// The three nodes of a test cluster.
 pub(crate) struct Trio {
     dir: TempDir,
     own: Vec<SocketAddr>,
     links: Vec<SocketAddr>,
     nodes: Vec<Option<Proxy>>,
-    /// More lines of each node's file, in the section of its backend.
+    /// Extra backend lines for each node's configuration.
     lines: Vec<String>,
 }
 
-/// What a socket answers, with the empty line at its end.
+/// Sends a command to a runtime API socket and returns the response, including its final blank
+/// line.
 pub(crate) fn said(socket: &Path, line: &str) -> io::Result<String> {
     lb_harness::command(socket, line, LIMIT)
 }
 
 impl Trio {
-    /// Three that run and agree.
+    /// Starts three nodes and waits until they accept replicated commands.
     pub(crate) fn start() -> Self {
         Self::start_with(|_| String::new())
     }
 
-    /// The same, with more lines for each node's backend.
+    /// Starts three nodes, adding `lines(index)` to each node's backend.
     pub(crate) fn start_with(lines: impl Fn(usize) -> String) -> Self {
         let dir = tempfile::Builder::new().prefix("lbs").tempdir().unwrap();
         std::fs::write(dir.path().join("secret"), "shared by these three alone").unwrap();
@@ -52,7 +53,7 @@ impl Trio {
         trio
     }
 
-    /// Waits until each node does what it is told.
+    /// Waits until every running node can commit a command.
     pub(crate) fn settle(&self) {
         for index in self.running() {
             let told = || self.ask(index, "set weight b/s3 1") == "\n";
@@ -60,12 +61,12 @@ impl Trio {
         }
     }
 
-    /// The nodes that run.
+    /// Returns the indexes of the running nodes.
     pub(crate) fn running(&self) -> Vec<usize> {
         ALL.into_iter().filter(|index| self.nodes[*index].is_some()).collect()
     }
 
-    /// The map that all nodes read.
+    /// Returns the path of the map file that all nodes load.
     pub(crate) fn map(&self) -> String {
         self.dir.path().join("keys.map").display().to_string()
     }
@@ -74,22 +75,22 @@ impl Trio {
         format!("lb{}", index + 1)
     }
 
-    /// Where a node keeps what it must not forget.
+    /// Returns a node's data directory.
     pub(crate) fn data(&self, index: usize) -> PathBuf {
         self.dir.path().join(Self::name(index))
     }
 
-    /// A node's socket; its sessions may change what all have.
+    /// Returns the path of a node's runtime API socket that has `cluster-write`.
     pub(crate) fn socket(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("{}.sock", Self::name(index)))
     }
 
-    /// Another, whose sessions may not.
+    /// Returns the path of a node's runtime API socket that lacks `cluster-write`.
     pub(crate) fn narrow(&self, index: usize) -> PathBuf {
         self.dir.path().join(format!("{}n.sock", Self::name(index)))
     }
 
-    /// Where a node's clients come to.
+    /// Returns the address of a node's main frontend.
     pub(crate) fn front(&self, index: usize) -> SocketAddr {
         self.own[index]
     }
@@ -119,12 +120,12 @@ impl Trio {
         )
     }
 
-    /// Where the second frontend listens.
+    /// Returns the bind address of a node's second frontend.
     fn other(&self, index: usize) -> String {
         format!("unix@{}", self.dir.path().join(format!("{}.front", Self::name(index))).display())
     }
 
-    /// More lines for a node's backend, from its next start or reload on.
+    /// Sets a node's extra backend lines for its next start or reload.
     pub(crate) fn say(&mut self, index: usize, lines: &str) {
         self.lines[index] = lines.to_owned();
     }
@@ -134,7 +135,7 @@ impl Trio {
         self.nodes[index] = Some(launch.listening_on(self.own[index]).start().unwrap());
     }
 
-    /// Has a node read its file again.
+    /// Rewrites a node's configuration and reloads it.
     pub(crate) fn reload(&mut self, index: usize) {
         let config = self.config(index);
         let node = self.nodes[index].as_mut().unwrap();
@@ -145,14 +146,15 @@ impl Trio {
         assert!(eventually(LIMIT, loaded), "{}", node.stderr());
     }
 
-    /// Kills a node.
+    /// Kills a node with SIGKILL and waits for it to exit.
     pub(crate) fn kill(&mut self, index: usize) {
         let mut node = self.nodes[index].take().unwrap();
         node.signal(Signal::SIGKILL).unwrap();
         node.wait(LIMIT).expect("it does not end");
     }
 
-    /// What a node answers; nothing when it does not. A leader that is lost on a busy machine, while two nodes run, is no answer.
+    /// Sends a command to a node and returns the response, or an empty string on error. While a
+    /// quorum is running, retries after errors caused by a leader change on a busy machine.
     pub(crate) fn ask(&self, index: usize, line: &str) -> String {
         const LOST: [&str; 4] = ["Not committed:", "It is not known", "Committed, but", "# this may be old"];
         let mut answer = String::new();
@@ -164,12 +166,12 @@ impl Trio {
         answer
     }
 
-    /// What a node has written.
+    /// Returns a node's stderr.
     pub(crate) fn told(&self, index: usize) -> String {
         self.nodes[index].as_ref().map(Proxy::stderr).unwrap_or_default()
     }
 
-    /// Who leads, as a node knows it.
+    /// Waits for a node that reports itself as leader with a quorum, and returns its index.
     pub(crate) fn leader(&self) -> usize {
         let mut leader = None;
         let found = eventually(LIMIT, || {
@@ -184,7 +186,7 @@ impl Trio {
         leader.unwrap()
     }
 
-    /// What commands change, as a node has it, without what each node numbers by itself.
+    /// Returns a node's replicated map and server state, without node-local IDs.
     pub(crate) fn state(&self, index: usize) -> String {
         let map = self.ask(index, &format!("show map {}", self.map()));
         let pairs = map.lines().filter_map(|line| Some(line.split_once(' ')?.1.to_owned() + "\n"));
