@@ -1,5 +1,6 @@
-//! Servers behind the nodes, on wires of their own: what clients of the address see when a prober loses sight of its servers, and
-//! when a server is killed or vanishes; beside haproxy, which checks for itself.
+//! Backend servers on a separate network. Measures failed requests through the VIP when a prober is
+//! cut off from its servers, and when a server is killed or blackholed, compared with a standalone
+//! HAProxy.
 
 use crate::vip::load::{CLIENTS, EACH, Load};
 use crate::vip::outages::setting;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 const SERVERS: usize = 6;
 
-/// What lb and haproxy have in front of them.
+/// Backend configuration shared by lb and HAProxy.
 macro_rules! backend {
     () => {
         " default_backend farm\nbackend farm\n balance roundrobin\n option httpchk GET /check\n option redispatch\n retries 3\n \
@@ -30,22 +31,23 @@ const LB: Mover = Mover::Lb {
     more: "",
     front: concat!("frontend work\n bind 10.77.0.100:81\n", backend!()),
 };
-/// Where clients find the servers: by way of the address, and of haproxy.
+/// Frontend address on the VIP. `BY_HAPROXY` is the equivalent on the standalone HAProxy.
 const BY_ADDRESS: ([u8; 4], u16) = (VIP, 81);
 const BY_HAPROXY: ([u8; 4], u16) = ([10, 77, 0, 1], 82);
 
-/// The servers, each a process.
+/// The backend servers, one process each.
 struct Farm {
     namespace: String,
     folder: PathBuf,
     running: Vec<Running>,
 }
 
-/// A process that ends with this.
+/// A child process that is killed on drop.
 struct Running(Child);
 
 impl Running {
-    /// In a namespace: `ip netns exec` becomes the program.
+    /// Starts `program` in a network namespace. `ip netns exec` execs it, so the child is the
+    /// program itself.
     fn start(namespace: &str, program: &str, arguments: &[&str]) -> Self {
         let mut command = Command::new("ip");
         command.args(["netns", "exec", namespace, program]).args(arguments);
@@ -108,16 +110,16 @@ impl Farm {
     }
 }
 
-/// What befalls a server.
+/// A way in which a backend server fails.
 #[derive(Clone, Copy, Debug)]
 enum Blow {
-    /// Its process is killed: connections are refused.
+    /// The process is killed, so connections are refused.
     Killed,
-    /// What is sent to it is lost.
+    /// Packets to the server are dropped.
     Vanished,
 }
 
-/// Waits until this many servers of each node are up for all, and each has its prober.
+/// Waits until every node reports `up` servers as up, each with a prober.
 fn settle(site: &Site, up: usize) {
     for node in 0..site.world.hosts {
         let shown = || site.command(node, "show cluster health");
@@ -129,7 +131,7 @@ fn settle(site: &Site, up: usize) {
     }
 }
 
-/// The servers that a node checks, as another tells it.
+/// Returns the number of servers that `node` probes, as reported by another node.
 fn probed_by(site: &Site, node: usize, asked: usize) -> usize {
     site.command(asked, "show cluster health").matches(&format!(" up up {}", Site::name(node))).count()
 }
@@ -153,7 +155,7 @@ fn lose_sight(name: &str, hosts: usize) {
     for round in 0..setting("LB_VIP_ROUNDS").unwrap_or(1) {
         settle(&site, SERVERS);
         let holder = site.holder();
-        // Nodes that have just started get their share a little later.
+        // Nodes that have just started are assigned their servers after a short delay.
         let probers = || (0..hosts).map(|node| probed_by(&site, node, holder)).collect::<Vec<_>>();
         let shared = || probers().iter().filter(|count| **count > 0).count() > 1;
         assert!(eventually(LIMIT, shared), "{}", site.command(holder, "show cluster health"));
@@ -164,7 +166,7 @@ fn lose_sight(name: &str, hosts: usize) {
         sleep(A_WHILE * 2);
         let link = |state| site.world.sh(&format!("ip -n {} link set r{blind} {state}", site.world.net()));
         link("down");
-        // Others check what it did, and all is up for them.
+        // Other nodes take over the cut-off node's checks and find the servers up.
         let moved = || probed_by(&site, blind, holder) == 0;
         assert!(eventually(LIMIT, moved), "{}", site.command(holder, "show cluster health"));
         sleep(A_WHILE * 4);
@@ -193,20 +195,21 @@ fn a_lost_server_costs_no_more_than_with_haproxy() {
             let mut lose = |at: ([u8; 4], u16)| failures(&site, &mut farm, blow, round % SERVERS, at.into());
             let (theirs, ours) = (lose(BY_HAPROXY), lose(BY_ADDRESS));
             println!("round {round}, {blow:?}: lb {ours:?}, haproxy {theirs:?} (failed, all requests)");
-            // What runs on it at that moment; and what it gets in the 200 ms and the commit that the others' look may take.
+            // Allow for the requests in flight, plus those sent to the server during the other
+            // nodes' 200 ms confirmation and the commit.
             let allowed = theirs.0 + CLIENTS as usize + more_within(Duration::from_millis(300));
             assert!(ours.0 <= allowed, "{allowed} are allowed\n{}", site.all_said());
         }
     }
 }
 
-/// Requests that one server gets within a time.
+/// Returns the number of requests that one server receives in `time`.
 fn more_within(time: Duration) -> usize {
     let rate = f64::from(CLIENTS) / EACH.as_secs_f64() / SERVERS as f64;
     (rate * time.as_secs_f64()) as usize
 }
 
-/// None where there is no haproxy.
+/// Starts a standalone HAProxy, or skips the test if it is not installed.
 fn haproxy(world: &World) -> Option<Running> {
     let program = debian::HAPROXY.require()?;
     let path = world.path("haproxy.cfg");
@@ -223,7 +226,7 @@ fn haproxy(world: &World) -> Option<Running> {
     Some(child)
 }
 
-/// Requests that failed, and all, while a server is lost and comes back.
+/// Fails and restores one server under load. Returns the failed and total request counts.
 fn failures(site: &Site, farm: &mut Farm, blow: Blow, server: usize, at: SocketAddr) -> (usize, usize) {
     let load = Load::start(&site.world, at);
     sleep(A_WHILE * 2);
@@ -233,7 +236,7 @@ fn failures(site: &Site, farm: &mut Farm, blow: Blow, server: usize, at: SocketA
     let all = load.stop();
     farm.heal(blow, server);
     settle(site, SERVERS);
-    // haproxy sees it come back at its own time.
+    // Wait for HAProxy's own checks to mark the server up too.
     sleep(A_WHILE * 2);
     (all.iter().filter(|(.., by)| by.is_none()).count(), all.len())
 }

@@ -1,4 +1,4 @@
-//! What befalls a holder.
+//! Faults that can be injected into a node.
 
 use crate::vip::freezer::Freezer;
 use crate::vip::site::Site;
@@ -8,29 +8,29 @@ use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// All its processes are killed.
+    /// All of the node's processes are killed.
     Crash,
-    /// They are stopped, and wake later.
+    /// The node's processes are suspended with SIGSTOP and later resumed.
     Stop,
-    /// The same, by a control group.
+    /// The node's processes are suspended by the cgroup freezer and later thawed.
     Freeze,
-    /// Its cables are pulled.
+    /// Both of the node's links go down.
     LinkDown,
-    /// Only that towards clients is: the nodes hear each other.
+    /// Only the client-facing link goes down; the nodes can still reach each other.
     DataDown,
-    /// It reaches clients and not the other nodes, and does not see it from its interfaces.
+    /// The node can reach clients but not the other nodes, while its links stay up.
     Partition,
-    /// It reaches nobody.
+    /// The node can reach neither clients nor other nodes.
     Isolation,
-    /// The other nodes do not hear it, or it does not hear them.
+    /// Cluster traffic is dropped in one direction, either to or from the node.
     OneWay,
-    /// Of what nodes say to each other, 30 % is lost.
+    /// 30% of the packets between nodes are dropped.
     Loss,
-    /// It reaches nobody, is killed, and starts again in there.
+    /// The node is isolated, then killed and restarted while still isolated.
     RestartIsolated,
-    /// Its guard is taken away.
+    /// The node's nftables guard is removed by `nft flush ruleset`.
     Flush,
-    /// It is asked to end.
+    /// The node receives SIGTERM.
     Terminate,
 }
 
@@ -67,7 +67,8 @@ impl Fault {
         }
     }
 
-    /// The address moves to another by it; else it is looked for this long.
+    /// Returns how long to observe a fault that need not move the VIP, or `None` if it must cause a
+    /// failover.
     pub(crate) fn stays(self) -> Option<Duration> {
         match self {
             Self::Loss => Some(Duration::from_secs(4)),
@@ -76,12 +77,12 @@ impl Fault {
         }
     }
 
-    /// keepalived has an answer to it as well.
+    /// Returns whether the fault is also measured on keepalived.
     pub(crate) fn concerns_keepalived(self) -> bool {
         !matches!(self, Self::OneWay | Self::Loss | Self::RestartIsolated | Self::Flush)
     }
 
-    /// Lets it befall a host. `round` varies what has variants.
+    /// Injects the fault into `host`. `round` selects among its variants.
     pub(crate) fn begin(self, site: &mut Site, host: usize, round: usize) {
         match self {
             Self::Crash => site.signal(host, Signal::SIGKILL),
@@ -115,7 +116,7 @@ impl Fault {
         }
     }
 
-    /// Undoes it, and has the host take part again.
+    /// Removes the fault so that `host` rejoins the cluster.
     pub(crate) fn end(self, site: &mut Site, host: usize) {
         match self {
             Self::Crash | Self::Terminate => site.restart(host),
@@ -131,7 +132,7 @@ impl Fault {
         }
     }
 
-    /// Why it cannot be had here.
+    /// Returns why the fault cannot be injected on this machine, if so.
     pub(crate) fn missing(self) -> Option<&'static str> {
         (self == Self::Freeze && !Freezer::is_there()).then_some("no control group can be made here")
     }
@@ -143,7 +144,7 @@ fn link(site: &Site, ports: &[String], state: &str) {
     site.world.sh(&lines.collect::<String>());
 }
 
-/// Nothing passes between a host and some ports.
+/// Drops all traffic between `host` and the bridge ports in `others`.
 fn between(site: &Site, host: usize, others: &str) {
     let own = format!("{{ p{host}, q{host} }}");
     cut(site, &format!("iifname {own} oifname {others} drop\n oifname {own} iifname {others} drop"));

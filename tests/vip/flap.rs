@@ -1,4 +1,4 @@
-//! A link that comes and goes.
+//! VIP stability with a flapping link.
 
 use crate::vip::margin::Counts;
 use crate::vip::outages::setting;
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 #[ignore = "takes minutes; `just flap` runs it"]
 fn a_flapping_link_moves_the_address_few_times() {
     let length = Duration::from_secs(setting("LB_VIP_SECONDS").unwrap_or(60) as u64);
-    // The worst that may be: the node with the bad link is the one that should have it.
+    // Worst case: the flapping link belongs to the preferred node.
     let lb = Mover::Lb { patient: false, arguments: &[], more: " prefer lb1\n", front: "" };
     let Some(site) = Site::start("p", lb) else { return };
     site.holder_among(|host| host == 0);

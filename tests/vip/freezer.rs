@@ -1,16 +1,16 @@
-//! A control group whose processes stand still, of either version.
+//! Suspends processes with the cgroup v1 or v2 freezer.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Where such groups are made, the file that freezes one, and its words.
+/// Candidate freezers: mount point, control file, and the values that freeze and thaw.
 const KINDS: [(&str, &str, &str, &str); 3] = [
     ("/sys/fs/cgroup", "cgroup.freeze", "1", "0"),
     ("/sys/fs/cgroup/unified", "cgroup.freeze", "1", "0"),
     ("/sys/fs/cgroup/freezer", "freezer.state", "FROZEN", "THAWED"),
 ];
 
-/// It.
+/// A frozen cgroup, thawed and removed on drop.
 pub(crate) struct Freezer {
     group: PathBuf,
     file: &'static str,
@@ -31,7 +31,7 @@ impl Freezer {
         })
     }
 
-    /// Freezes these.
+    /// Moves `processes` into a new cgroup and freezes it.
     pub(crate) fn new(name: &str, processes: &[i32]) -> Self {
         let freezer = Self::empty(name).unwrap();
         for process in processes {
@@ -45,7 +45,7 @@ impl Freezer {
 }
 
 impl Drop for Freezer {
-    /// Lets them go on, where they were before.
+    /// Thaws the processes and moves them to the parent cgroup.
     fn drop(&mut self) {
         let _ = fs::write(self.group.join(self.file), self.thawed);
         let processes = fs::read_to_string(self.group.join("cgroup.procs")).unwrap_or_default();

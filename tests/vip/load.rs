@@ -1,4 +1,4 @@
-//! Two thousand requests a second through the address while its holder is killed.
+//! Sends 2,000 requests per second through the VIP while its holder is killed.
 
 use crate::vip::client::PATIENCE;
 use crate::vip::outages::setting;
@@ -11,26 +11,26 @@ use std::thread::{JoinHandle, sleep};
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Clients, each of which asks so often.
+/// Number of clients, each sending one request per `EACH`.
 pub(crate) const CLIENTS: u32 = 40;
 pub(crate) const EACH: Duration = Duration::from_millis(20);
 
-/// One request: when it began and ended, and who answered.
+/// Start time, end time and responding node of one request.
 type Asked = (Instant, Instant, Option<String>);
 
-/// Clients at work; they end with it.
+/// Handle to the running clients, which stop when it is dropped.
 pub(crate) struct Load {
     end: DropGuard,
     clients: Vec<JoinHandle<Vec<Asked>>>,
 }
 
 impl Load {
-    /// Each request is a connection of its own.
+    /// Starts clients that open a new connection for each request.
     pub(crate) fn start(world: &World, at: SocketAddr) -> Self {
         Self::waiting(world, at, PATIENCE)
     }
 
-    /// Sends requests by clients that wait for so long.
+    /// Starts clients with a custom timeout.
     pub(crate) fn waiting(world: &World, at: SocketAddr, patience: Duration) -> Self {
         let end = CancellationToken::new();
         let client = |number| {
@@ -86,7 +86,7 @@ fn requests(end: &CancellationToken, offset: Duration, at: SocketAddr, patience:
         let begun = Instant::now();
         let by = glance(at, patience);
         all.push((begun, Instant::now(), by));
-        // What an outage held up is not made up for.
+        // Do not send a burst to catch up after an outage.
         next = (next + EACH).max(Instant::now());
     }
     all

@@ -1,13 +1,13 @@
-//! What nodes count of themselves.
+//! Lease and failover counters from the nodes' Prometheus metrics.
 
 use crate::vip::site::Site;
 use lb_harness::ask;
 use std::net::SocketAddr;
 
-/// Of one node, since its start.
+/// One node's cluster counters since it started.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Counts {
-    /// Leases that were prolonged, and those of which less than half was left.
+    /// Number of lease renewals. `narrow` counts those made with less than half of the lease left.
     pub(crate) prolonged: f64,
     pub(crate) narrow: f64,
     pub(crate) leader_changes: f64,
@@ -16,7 +16,7 @@ pub(crate) struct Counts {
 }
 
 impl Counts {
-    /// Reads them at a host's own address.
+    /// Scrapes the counters from a host's own address.
     pub(crate) fn read(site: &Site, host: usize) -> Self {
         let at: SocketAddr = format!("10.77.0.{}:8080", host + 1).parse().unwrap();
         let asked = site.world.on_client(move || ask(at, "GET /metrics?scope=global", &[], ""));
@@ -34,12 +34,12 @@ impl Counts {
         }
     }
 
-    /// Those of all hosts.
+    /// Scrapes the counters of every host.
     pub(crate) fn all(site: &Site) -> Vec<Self> {
         (0..site.world.hosts).map(|host| Self::read(site, host)).collect()
     }
 
-    /// What came since.
+    /// Returns the increase since `before`.
     pub(crate) fn since(self, before: Self) -> Self {
         Self {
             prolonged: self.prolonged - before.prolonged,
@@ -50,7 +50,7 @@ impl Counts {
         }
     }
 
-    /// Of a thousand leases at most one had less than half left.
+    /// Asserts that at most one renewal in a thousand had less than half of the lease left.
     pub(crate) fn assert_margin(self) {
         assert!(self.prolonged > 100.0 && self.narrow <= self.prolonged / 1000.0, "{self:?}");
     }

@@ -1,8 +1,9 @@
-//! Virtual addresses on interfaces, from outside: three lb and a client in network namespaces, a bridge between them, and
-//! what may befall the holder. Needs root, `ip` and `nft`; says so otherwise.
+//! Black-box tests of VIPs on real interfaces: three lb nodes and a client in bridged network
+//! namespaces, with faults injected into the holder. Skipped without root, `ip` and `nft`.
 //!
-//! `just bench-vip` prints the outages of many rounds, and keepalived's beside them; `just farm`, `moves`, `starve`, `under-load`, `soak`,
-//! `flap`, `stranger` and `versions` run one campaign each, for as many seconds as `LB_VIP_SECONDS` says.
+//! `just bench-vip` prints outage times over many rounds, compared with keepalived. `just farm`,
+//! `moves`, `starve`, `under-load`, `soak`, `flap`, `stranger` and `versions` each run one long
+//! campaign; `LB_VIP_SECONDS` sets its duration.
 
 mod client;
 mod farm;

@@ -1,4 +1,5 @@
-//! What planned moves cost those who are connected: many connections that exchange all the time, and one step-down after another.
+//! Repeated step-downs while many long-lived connections exchange data, to check that handovers
+//! drop none.
 
 use crate::vip::outages::setting;
 use crate::vip::site::LIMIT;
@@ -7,7 +8,7 @@ use std::thread::{sleep, spawn};
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Connections, and moves where `LB_VIP_ROUNDS` says nothing.
+/// Number of long-lived connections. `ROUNDS` is the default for `LB_VIP_ROUNDS`.
 const CONNECTIONS: usize = 1000;
 const ROUNDS: usize = 20;
 

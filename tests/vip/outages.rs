@@ -1,10 +1,10 @@
-//! How long a client has no answer, and for how long two answer.
+//! Measures the outage that each fault causes, and any time during which two nodes claim the VIP.
 
 use crate::vip::fault::{ALL, Fault};
 use crate::vip::site::{Mover, Site};
 use std::time::Duration;
 
-/// Faults of the daily dose.
+/// Faults injected by the default test run.
 const FEW: [Fault; 9] = [
     Fault::Crash,
     Fault::Stop,
@@ -17,12 +17,12 @@ const FEW: [Fault; 9] = [
     Fault::Terminate,
 ];
 
-/// A number from the environment.
+/// Reads a number from the environment variable `name`.
 pub(crate) fn setting(name: &str) -> Option<usize> {
     std::env::var(name).ok()?.parse().ok()
 }
 
-/// What rounds of one fault have shown, in milliseconds.
+/// Per-round measurements for one fault, in milliseconds.
 #[derive(Debug, Default)]
 struct Figures {
     http: Vec<u128>,
@@ -31,7 +31,7 @@ struct Figures {
     dual: Vec<u128>,
 }
 
-/// Minimum, median and maximum.
+/// Formats the minimum, median and maximum.
 fn spread(all: &mut [u128]) -> String {
     all.sort_unstable();
     let [min, median, max] = [0, all.len() / 2, all.len() - 1].map(|index| all[index]);
@@ -46,7 +46,7 @@ impl Figures {
     }
 }
 
-/// Lets each fault befall the holder so many times.
+/// Injects each fault into the holder `rounds` times and returns one table row per fault.
 fn measure(name: &str, shown: &str, mover: Mover, rounds: usize, faults: &[Fault]) -> Option<Vec<String>> {
     let mut site = Site::start(name, mover)?;
     let mut rows = Vec::new();
@@ -88,7 +88,7 @@ fn measure(name: &str, shown: &str, mover: Mover, rounds: usize, faults: &[Fault
     Some(rows)
 }
 
-/// Nothing that was asked after another had answered was answered by the first.
+/// Asserts that no client got a response from the old holder after one from the new holder.
 fn assert_order<'a>(
     answers: impl Iterator<Item = &'a Vec<(std::time::Instant, String)>>,
     first: usize,

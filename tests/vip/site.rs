@@ -1,4 +1,4 @@
-//! What runs on the hosts: lb as nodes of a cluster, or lb behind keepalived.
+//! Runs lb on the test hosts, either as a cluster or behind keepalived.
 
 use crate::vip::client::{Client, Echo, Seen, ask};
 use crate::vip::fault::Fault;
@@ -13,62 +13,62 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// No wait is longer.
+/// Timeout for every wait.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
-/// Long enough to see what goes on.
+/// Time for clients to collect enough samples of the current state.
 pub(crate) const A_WHILE: Duration = Duration::from_millis(500);
 
-/// Who moves the address.
+/// The mechanism that moves the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mover {
-    /// lb, with the default times or longer ones.
+    /// lb's own cluster, with the default or longer election timeouts.
     Lb { patient: bool, arguments: &'static [&'static str], more: &'static str, front: &'static str },
-    /// keepalived, with so long between two advertisements.
+    /// keepalived, with this advertisement interval in seconds.
     Keepalived(&'static str),
 }
 
-/// lb as most tests have it: patient, since the machine may have much else to do.
+/// The lb setup for most tests, with long election timeouts because the machine may be busy.
 pub(crate) const LB: Mover = Mover::Lb { patient: true, arguments: &[], more: "", front: "" };
 
-/// Hosts on which it runs.
+/// The test hosts and the processes running on them.
 pub(crate) struct Site {
     pub(crate) world: World,
     pub(crate) mover: Mover,
-    /// The lb that hosts are started with.
+    /// The lb binary that hosts start.
     pub(crate) program: PathBuf,
     running: Vec<Vec<Child>>,
     frozen: Option<Freezer>,
     _echo: Echo,
 }
 
-/// What one fault has shown.
+/// Observations from injecting one fault.
 pub(crate) struct Episode {
     pub(crate) seen: Seen,
     pub(crate) begun: Instant,
-    /// When the fault ended.
+    /// Time at which the fault was removed.
     pub(crate) healed: Instant,
     pub(crate) first: usize,
-    /// Who took over.
+    /// The host that took over the VIP, if any.
     pub(crate) second: Option<usize>,
 }
 
 impl Site {
-    /// None where there is no world.
+    /// Starts three hosts. Returns `None` if network namespaces are unavailable.
     pub(crate) fn start(name: &str, mover: Mover) -> Option<Self> {
         Self::start_some(name, mover, 3)
     }
 
-    /// The same with as many hosts.
+    /// Starts `hosts` hosts. Returns `None` if network namespaces are unavailable.
     pub(crate) fn start_some(name: &str, mover: Mover, hosts: usize) -> Option<Self> {
         World::new(name, hosts).map(|world| Self::start_in(world, mover))
     }
 
-    /// Three hosts with another lb.
+    /// Starts three hosts with the lb binary `program`.
     pub(crate) fn start_as(name: &str, mover: Mover, program: &Path) -> Option<Self> {
         World::new(name, 3).map(|world| Self::start_with(world, mover, program))
     }
 
-    /// The same in a world that is there.
+    /// Starts lb on the hosts of an existing network.
     pub(crate) fn start_in(world: World, mover: Mover) -> Self {
         Self::start_with(world, mover, Path::new(crate::lb()))
     }
@@ -95,7 +95,7 @@ impl Site {
         format!("lb{}", index + 1)
     }
 
-    /// What a host has written so far.
+    /// Returns a host's log output so far.
     pub(crate) fn said(&self, index: usize) -> String {
         fs::read_to_string(self.world.path(&format!("{}.log", Self::name(index)))).unwrap_or_default()
     }
@@ -161,7 +161,7 @@ impl Site {
         self.running[index] = running;
     }
 
-    /// The processes of a host: what was started, and their children.
+    /// Returns the PIDs of a host's processes and their children.
     fn processes(&self, index: usize) -> Vec<Pid> {
         let mut all: Vec<u32> = self.running[index].iter().map(Child::id).collect();
         for parent in all.clone() {
@@ -170,28 +170,28 @@ impl Site {
         all.into_iter().map(|pid| Pid::from_raw(i32::try_from(pid).unwrap())).collect()
     }
 
-    /// The first child of what was started first: a monitor's worker.
+    /// Returns the PID of a host's lb worker, the monitor's first child.
     pub(crate) fn worker(&self, index: usize) -> Pid {
         let monitor = self.running[index][0].id();
         Pid::from_raw(i32::try_from(children(monitor)[0]).unwrap())
     }
 
     pub(crate) fn signal(&self, index: usize, signal: Signal) {
-        // Whoever is asked to end asks its children by itself.
+        // Send SIGTERM only to the parents, which stop their own children.
         let asked = if signal == Signal::SIGTERM { self.running[index].len() } else { usize::MAX };
         for process in self.processes(index).into_iter().take(asked) {
             let _ = kill(process, signal);
         }
     }
 
-    /// Waits until what ran there has ended, and forgets it.
+    /// Waits for a host's processes to exit.
     pub(crate) fn reap(&mut self, index: usize) {
         for mut child in std::mem::take(&mut self.running[index]) {
             child.wait().unwrap();
         }
     }
 
-    /// Has all processes of a host stand still.
+    /// Freezes all processes of a host.
     pub(crate) fn freeze(&mut self, index: usize) {
         let processes: Vec<_> = self.processes(index).into_iter().map(Pid::as_raw).collect();
         self.frozen = Some(Freezer::new(&format!("{}freeze", self.world.tag()), &processes));
@@ -201,18 +201,18 @@ impl Site {
         self.frozen = None;
     }
 
-    /// The runtime API of a host's lb.
+    /// Sends a command to a host's runtime API and returns the response.
     pub(crate) fn command(&self, index: usize, line: &str) -> String {
         let socket = self.world.path(&format!("{}.sock", Self::name(index)));
         command(&socket, line, LIMIT / 10).unwrap_or_default()
     }
 
-    /// The process of a host that was started first.
+    /// Returns the PID of a host's main lb process.
     pub(crate) fn process(&self, index: usize) -> Option<u32> {
         self.running[index].first().map(Child::id)
     }
 
-    /// Ends what runs on a host, if anything, and starts it again.
+    /// Kills any processes on a host and starts it again.
     pub(crate) fn restart(&mut self, index: usize) {
         self.signal(index, Signal::SIGCONT);
         self.signal(index, Signal::SIGKILL);
@@ -220,7 +220,7 @@ impl Site {
         self.start_host(index);
     }
 
-    /// Waits for who answers at the virtual addresses.
+    /// Waits until one host responds on the VIPs and returns its index.
     pub(crate) fn holder(&self) -> usize {
         self.holder_among(|_| true)
     }
@@ -239,7 +239,7 @@ impl Site {
         panic!("nobody answers\n{}", self.all_said());
     }
 
-    /// Has a holder give the addresses away, and waits for the next one.
+    /// Makes `holder` step down and returns the next holder.
     pub(crate) fn step_down(&self, holder: usize) -> usize {
         let moved = || self.ask("10.77.0.100").is_some_and(|host| host != holder);
         assert_eq!(self.command(holder, "cluster step-down"), "\n");
@@ -252,21 +252,21 @@ impl Site {
         (0..self.world.hosts).map(|index| self.said(index)).collect()
     }
 
-    /// Who answers at an address.
+    /// Returns the index of the host that responds at `ip`, if any.
     pub(crate) fn ask(&self, ip: &str) -> Option<usize> {
         let ip = ip.parse().unwrap();
         let name = self.world.on_client(move || ask(ip)).join().unwrap()?;
         (0..self.world.hosts).find(|index| Self::name(*index) == name)
     }
 
-    /// Lets a fault befall the holder while a client asks, until another answers, and ends it. Without lb another may never be
-    /// seen to answer: the client goes on asking the first.
+    /// Injects a fault into the holder under client traffic, waits for another host to respond, and
+    /// removes the fault. With keepalived, the client may never switch away from the first host.
     pub(crate) fn suffer(&mut self, fault: Fault, round: usize) -> Episode {
         let first = self.holder();
         let client = Client::start(&self.world, self.is_lb());
         let started = Instant::now();
         sleep(A_WHILE);
-        // Not always at the same distance from a heartbeat.
+        // Randomise the fault's timing relative to the heartbeats.
         sleep(Duration::from_millis(u64::from(random() % 103)));
         fault.begin(self, first, round);
         let struck = Instant::now();
@@ -285,13 +285,13 @@ impl Site {
         sleep(A_WHILE);
         let healed = Instant::now();
         fault.end(self, first);
-        // A node that starts keeps silent first; and a master may come back.
+        // Wait out a restarted node's initial quiet period, or the return of a VRRP master.
         sleep(A_WHILE * if self.is_lb() { 4 } else { 12 });
         Episode { seen: client.stop(), begun: started, healed, first, second }
     }
 }
 
-/// A number that nobody foresees.
+/// Returns an unseeded random number.
 pub(crate) fn random() -> u32 {
     use std::hash::{BuildHasher, RandomState};
     let bits = RandomState::new().hash_one(0);

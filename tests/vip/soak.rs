@@ -1,4 +1,4 @@
-//! Hours in the life of a cluster, in minutes: faults of all kinds, one on top of the other, under traffic.
+//! Soak test: random faults of every kind in quick succession, under traffic.
 
 use crate::vip::client::Client;
 use crate::vip::fault::{ALL, Fault};
@@ -10,7 +10,7 @@ use std::path::Path;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// No data-dir and no process grows larger.
+/// Maximum size of a node's data directory, in bytes.
 const DATA: u64 = 64 << 20;
 const MEMORY: u64 = 256 << 20;
 
@@ -42,20 +42,20 @@ fn soak(name: &str, hosts: usize) {
         let stretch = Instant::now();
         while stretch.elapsed() < Duration::from_secs(60) && begun.elapsed() < length {
             let fault = faults[below(u32::try_from(faults.len()).unwrap()) as usize];
-            // Mostly the holder, which has most to lose.
+            // Usually target the holder, where a fault has the most effect.
             let holder = site.holder();
             let host = if below(3) == 0 { below(u32::try_from(hosts).unwrap()) as usize } else { holder };
             fault.begin(&mut site, host, suffered);
             sleep(Duration::from_millis(below(3000).into()));
             if below(4) == 0 {
-                // What an operator does at the wrong moment.
+                // Simulate an operator's step-down in the middle of a fault.
                 let _ = site.command(below(u32::try_from(hosts).unwrap()) as usize, "cluster step-down");
             }
             fault.end(&mut site, host);
             suffered += 1;
             sleep(Duration::from_millis(below(1500).into()));
         }
-        // Within five times the longest wait for a leader, and what a node keeps silent after its start, somebody holds.
+        // With all faults removed, some node must hold the VIP again. Measure how long that takes.
         let healed = Instant::now();
         site.holder();
         let back = healed.elapsed();
@@ -75,7 +75,7 @@ fn soak(name: &str, hosts: usize) {
     println!("{hosts} nodes, {suffered} faults in {:?}: {sizes:?}", begun.elapsed());
 }
 
-/// Nobody held in a term in which another did.
+/// Asserts that no two nodes held the VIPs in the same term.
 fn assert_terms(said: &str) {
     let mut holders: HashMap<&str, usize> = HashMap::new();
     for line in said.lines().filter(|line| line.contains("this node holds the virtual addresses, term ")) {
@@ -87,7 +87,7 @@ fn assert_terms(said: &str) {
     assert!(!holders.is_empty());
 }
 
-/// What a node has on its disk.
+/// Returns the size of a node's data directory, in bytes.
 fn data(site: &Site, host: usize) -> u64 {
     size(&site.world.path(&format!("{}.data", Site::name(host))))
 }
@@ -97,7 +97,7 @@ fn size(path: &Path) -> u64 {
     entries.flatten().map(|entry| size(&entry.path())).sum()
 }
 
-/// What a process has in memory.
+/// Returns the resident memory of a process, in bytes.
 fn memory(process: u32) -> Option<u64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;

@@ -1,4 +1,4 @@
-//! `spread on`: an address that is held without the others, and moves without them.
+//! `spread on`: a VIP is held and moved independently of the others.
 
 use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
 use crate::vip::takeover::{answers, session, sessions, site_before_servers};
@@ -7,7 +7,7 @@ use lb_harness::eventually;
 use nix::sys::signal::Signal;
 use std::time::Instant;
 
-/// The third address is lb2's, and the others lb1's.
+/// Setup in which lb2 is preferred for the third VIP and lb1 for the others.
 const SPREAD: Mover = Mover::Lb {
     patient: true,
     arguments: &["-W"],
@@ -37,7 +37,7 @@ fn one_address_moves_and_no_connection_to_any_ends() {
         assert!(kept.iter_mut().all(answers), "{}", site.all_said());
     }
     assert_eq!(site.holder(), 0);
-    // Its own node gets it back, with the connection that has stayed there all the time.
+    // The VIP returns to its preferred node, which still has the original connection.
     let is_back = || {
         assert!(kept.iter_mut().all(answers), "{}", site.all_said());
         site.ask(THIRD) == Some(1)
@@ -45,10 +45,10 @@ fn one_address_moves_and_no_connection_to_any_ends() {
     assert!(eventually(LIMIT, is_back), "{}", site.all_said());
     assert!(kept.iter_mut().all(answers), "{}", site.all_said());
 
-    // A crash of the leader takes the leader's connections alone.
+    // When the leader crashes, only connections to its own VIPs are lost.
     let mut third = kept.pop().unwrap();
     site.signal(0, Signal::SIGKILL);
-    // Each address has an election of its own.
+    // Each VIP has its own election.
     let is_elsewhere = |address| site.ask(address).is_some_and(|host| host != 0);
     assert!(eventually(LIMIT, || is_elsewhere("10.77.0.100") && is_elsewhere(VIP6)), "{}", site.all_said());
     assert!(answers(&mut third) && site.ask(THIRD) == Some(1), "{}", site.all_said());

@@ -1,4 +1,4 @@
-//! Machines with far too much to do: nothing moves for it.
+//! CPU starvation must not cause a failover.
 
 use crate::vip::margin::Counts;
 use crate::vip::outages::setting;
@@ -11,7 +11,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread::{available_parallelism, sleep};
 use std::time::{Duration, Instant};
 
-/// Between two reloads.
+/// Interval between reloads.
 const RELOAD: Duration = Duration::from_secs(10);
 
 #[test]
@@ -26,7 +26,7 @@ fn starved_nodes_keep_the_address() {
     let holder = site.holder();
     sleep(Duration::from_secs(2));
     let before = Counts::all(&site);
-    // Each of the two alone keeps all cores busy.
+    // Each of the two load generators could saturate all cores by itself.
     let loads: Vec<Load> = (0..2).map(|_| Load::start(&site, length)).collect();
     let begun = Instant::now();
     while begun.elapsed() < length {
@@ -55,7 +55,7 @@ fn starved_nodes_keep_the_address() {
     assert!((0..3).all(|host| site.said(host).contains("Loading success.")), "{}", site.all_said());
 }
 
-/// Requests through the address, as fast as they are answered; ended with the test, whatever becomes of it.
+/// A wrk process that sends requests through the VIP at full speed. Killed on drop.
 struct Load(Child);
 
 impl Load {
@@ -68,7 +68,7 @@ impl Load {
         Self(command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap())
     }
 
-    /// What it says at its end.
+    /// Waits for wrk to finish and returns its report.
     fn end(&mut self) -> String {
         let mut said = String::new();
         self.0.stdout.take().unwrap().read_to_string(&mut said).unwrap();

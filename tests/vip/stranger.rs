@@ -1,5 +1,5 @@
-//! Who has no business on the port of the nodes. That such get nothing, the transport's own tests say of each kind; here it is what
-//! many of them cost.
+//! Floods the cluster port with bogus TLS handshakes and checks that the lease is unaffected. The
+//! transport's own tests cover rejecting each kind of unauthenticated peer.
 
 use crate::vip::margin::Counts;
 use crate::vip::outages::setting;
@@ -12,11 +12,11 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 use tokio_util::sync::CancellationToken;
 
-/// Those at once, and how many a second all of them make.
+/// Number of flooding threads. `RATE` is their combined handshakes per second.
 const STRANGERS: u32 = 8;
 const RATE: u32 = 5000;
 
-/// The start of a TLS handshake: a record that holds a ClientHello of nothing but zeros and noise.
+/// Returns a TLS record containing a ClientHello filled with garbage.
 fn hello(noise: u64) -> Vec<u8> {
     let body: Vec<u8> = (0..250).map(|index: u64| (noise.wrapping_mul(index | 1) >> 7) as u8).collect();
     [&[0x16, 3, 1, 0, 254, 1, 0, 0, 250, 3, 3][..], &body[2..]].concat()
@@ -29,7 +29,7 @@ fn thousands_of_handshakes_a_second_cost_no_lease() {
     let lb = Mover::Lb { patient: false, arguments: &[], more: "", front: "" };
     let Some(site) = Site::start("x", lb) else { return };
     let holder = site.holder();
-    // Half of them come from nowhere that is known, half from a member's own machine.
+    // Half of the connections come from an unknown address and half from a cluster member's host.
     let net = site.world.net();
     site.world.sh(&format!("ip -n {net} addr add 10.78.0.99/24 dev br1"));
     let member = site.world.host((holder + 1) % 3);
@@ -49,7 +49,7 @@ fn thousands_of_handshakes_a_second_cost_no_lease() {
     strangers.into_iter().for_each(|stranger| stranger.join().unwrap());
     let made = made.load(Ordering::Relaxed);
     println!("{made} handshakes in {length:?}");
-    // A machine with little to spare makes fewer than it is asked for.
+    // A busy machine may fall well short of the target rate.
     assert!(made >= u64::from(RATE) * length.as_secs() / 5, "{made} handshakes in {length:?} are no flood");
     let all: Vec<_> =
         Counts::all(&site).into_iter().zip(before).map(|(after, before)| after.since(before)).collect();
@@ -59,7 +59,7 @@ fn thousands_of_handshakes_a_second_cost_no_lease() {
     all[holder].assert_margin();
 }
 
-/// Begins handshakes that come to nothing, one after the other.
+/// Sends bogus handshakes at a fixed rate until cancelled.
 fn knock(to: SocketAddr, done: &CancellationToken, made: &AtomicU64) {
     let each = Duration::from_secs(1) * STRANGERS / RATE;
     let mut next = Instant::now();
@@ -71,7 +71,7 @@ fn knock(to: SocketAddr, done: &CancellationToken, made: &AtomicU64) {
         let _ = stream.write_all(&hello(number));
         let _ = stream.set_read_timeout(Some(Duration::from_millis(20)));
         let mut said = [0; 16];
-        // An alert is the most that it gets.
+        // The only acceptable reply is a TLS alert.
         if let Ok(length @ 1..) = stream.read(&mut said) {
             assert_eq!(said[0], 0x15, "{:?}", &said[..length]);
         }

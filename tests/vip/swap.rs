@@ -1,4 +1,5 @@
-//! keepalived and haproxy give their address to lb, by the steps of `docs/migration-from-keepalived.md`, and no request fails.
+//! Migrates a VIP from keepalived and HAProxy to lb, following `docs/migration-from-keepalived.md`,
+//! without a failed request.
 
 use crate::vip::client::ask;
 use crate::vip::load::Load;
@@ -12,12 +13,12 @@ use std::process::{Child, Command, Stdio};
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How long a client waits: the address is silent for a second, and what is lost on its way is sent again.
+/// Client timeout. The VIP is unreachable for about a second, and TCP retransmits the lost packets.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// Two that carry traffic, and a witness.
+/// Node names: two that serve traffic and a witness.
 const NAMES: [&str; 3] = ["lb1", "lb2", "w1"];
 
-/// A program on a host, which ends with it.
+/// A process on a test host, killed on drop.
 struct Program(Child);
 
 impl Program {
@@ -94,7 +95,7 @@ fn until(world: &World, what: &str, mut is: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until this one answers at the address.
+/// Waits until `name` responds on the VIP.
 fn answers(world: &World, name: &str) {
     let who = || world.on_client(|| ask(VIP.into())).join().unwrap();
     until(world, &format!("{name} does not answer"), || who().as_deref() == Some(name));
@@ -121,7 +122,8 @@ fn the_address_goes_from_keepalived_to_lb_and_no_request_fails() {
     let load = Load::waiting(&world, (VIP, 80).into(), PATIENCE);
     sleep(A_WHILE * 2);
 
-    // The witness, and the node without the address, which is not to take it.
+    // Start the witness, then replace the standby with an lb node that is prevented from taking the
+    // VIP.
     let _witness = lb(&world, 2);
     let (vrrp, proxy) = before.pop().unwrap();
     vrrp.end(Signal::SIGTERM);
@@ -130,7 +132,7 @@ fn the_address_goes_from_keepalived_to_lb_and_no_request_fails() {
     until(&world, "lb2 does not start", || told(&world, 1, "@local disable frontend site") == "\n");
     sleep(A_WHILE * 2);
 
-    // lb beside haproxy, where the address is; then the others end.
+    // Start lb next to HAProxy on the VIP holder, then stop keepalived and HAProxy.
     let (vrrp, proxy) = before.pop().unwrap();
     let _first = lb(&world, 0);
     until(&world, "lb1 does not hold", || told(&world, 0, "show cluster").contains("\nholder: lb1\n"));

@@ -1,12 +1,12 @@
-//! The only room of this test that may hold `unsafe`.
+//! The only module of this suite that may use `unsafe`.
 #![allow(unsafe_code)]
 
 use nix::sys::socket::{LinkAddr, SockaddrLike};
 
-/// Frames of all protocols.
+/// `ETH_P_ALL`, which matches frames of every protocol.
 pub(crate) const ALL: u16 = 3;
 
-/// Frames of a protocol, for everybody on an interface.
+/// Returns the link-layer broadcast address for `protocol` on the interface `index`.
 pub(crate) fn frames_on(index: u32, protocol: u16) -> LinkAddr {
     let address = libc::sockaddr_ll {
         sll_family: libc::AF_PACKET as u16,
@@ -18,6 +18,6 @@ pub(crate) fn frames_on(index: u32, protocol: u16) -> LinkAddr {
         sll_addr: [0xff; 8],
     };
     let length = size_of::<libc::sockaddr_ll>() as libc::socklen_t;
-    // SAFETY: the pointer and the length are those of a whole address of that family, which is copied.
+    // SAFETY: the pointer and length describe a fully initialised `sockaddr_ll`, which is copied.
     unsafe { LinkAddr::from_raw((&raw const address).cast(), Some(length)) }.unwrap()
 }

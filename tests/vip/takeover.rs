@@ -1,4 +1,5 @@
-//! What a holder leaves behind, and how it lets go.
+//! Releasing the VIP: cleanup of addresses and nftables rules, and connections that survive a
+//! handover.
 
 use crate::vip::site::{A_WHILE, LB, LIMIT, Mover, Site};
 use crate::vip::world::World;
@@ -9,7 +10,7 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// The addresses on a host's interface.
+/// Returns the `ip addr` output for a host's `eth0`.
 fn addresses(site: &Site, host: usize) -> String {
     let shown =
         Command::new("ip").args(["-n", &site.world.host(host), "addr", "show", "dev", "eth0"]).output();
@@ -66,7 +67,7 @@ fn another_claim_is_told_and_answered() {
     ] {
         let Some(site) = Site::start(name, LB) else { return };
         let (holder, client) = (site.holder(), site.world.client());
-        // Whoever has it announces it when it gets another Ethernet address.
+        // Changing the MAC address makes the kernel announce the conflicting IP address.
         site.world.sh(&format!(
             "ip netns exec {client} sh -c 'echo 1 >/proc/sys/net/{tells}'\nip -n {client} addr add {address} dev eth0
              ip -n {client} link set eth0 address 02:4c:42:00:00:98"
@@ -90,14 +91,14 @@ fn connections_to_the_address_end_with_it_where_all_addresses_are_listened_on() 
     assert_eq!(connections(&site, holder), "3");
     let wire = |state: &str| site.world.sh(&format!("ip -n {} link set p{holder} {state}", site.world.net()));
     wire("down");
-    // Before anything comes from the client.
+    // The connections must be closed without any packet from the client.
     eventually("connections outlive the address", || connections(&site, holder) == "1");
     wire("up");
     assert!(answers(&mut kept[0]));
     site.holder_among(|host| host != holder);
 }
 
-/// Sessions that a frontend passes on byte by byte, to a server on each host.
+/// Setup with a TCP frontend on the VIPs that forwards to a local server on each host.
 const SESSIONS: Mover = Mover::Lb {
     patient: true,
     arguments: &["-W"],
@@ -106,16 +107,16 @@ const SESSIONS: Mover = Mover::Lb {
             backend inner\n mode tcp\n server inner 127.0.0.1:83\n",
 };
 
-/// A site with such sessions.
+/// Starts a cluster with a TCP frontend on the VIPs.
 pub(crate) fn site_with_sessions(name: &str) -> Option<Site> {
     site_before_servers(name, SESSIONS)
 }
 
-/// A site with a server on each host, at 127.0.0.1:83.
+/// Starts a cluster with a server on each host at 127.0.0.1:83.
 pub(crate) fn site_before_servers(name: &str, mover: Mover) -> Option<Site> {
     let world = World::new(name, 3)?;
     for host in 0..world.hosts {
-        // It ends with the test's process.
+        // The server thread runs until the test process exits.
         World::within(&world.host(host), || {
             let listener = TcpListener::bind("127.0.0.1:83").unwrap();
             for stream in listener.incoming() {
@@ -126,7 +127,7 @@ pub(crate) fn site_before_servers(name: &str, mover: Mover) -> Option<Site> {
     Some(Site::start_in(world, mover))
 }
 
-/// Answers each request, for as long as any come.
+/// Responds to every request until the connection closes.
 fn serve(stream: &mut TcpStream) {
     let mut request = [0; 1024];
     while matches!(stream.read(&mut request), Ok(1..)) {
@@ -134,13 +135,14 @@ fn serve(stream: &mut TcpStream) {
     }
 }
 
-/// Connections to both addresses, each of which has had an answer.
+/// Opens `count` connections, alternating between the IPv4 and IPv6 VIP, and checks each with a
+/// request.
 pub(crate) fn sessions(site: &Site, count: usize) -> Vec<TcpStream> {
     let at = |number: usize| if number.is_multiple_of(2) { "10.77.0.100:82" } else { "[fd77::100]:82" };
     (0..count).map(|number| session(site, at(number))).collect()
 }
 
-/// A connection that has had an answer.
+/// Opens a connection to `at` and checks it with a request.
 pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
     let at: std::net::SocketAddr = at.parse().unwrap();
     let connect = site.world.on_client(move || TcpStream::connect_timeout(&at, LIMIT));
@@ -150,7 +152,7 @@ pub(crate) fn session(site: &Site, at: &str) -> TcpStream {
     stream
 }
 
-/// Whether a host sends packets on to another.
+/// Returns whether a host has nftables rules that relay packets to another node.
 fn relays(site: &Site, host: usize) -> bool {
     let tables = format!("ip netns exec {} nft list tables", site.world.host(host));
     let tables = Command::new("sh").args(["-c", &tables]).output().unwrap();
@@ -164,7 +166,7 @@ fn connections_outlive_a_step_down() {
     let mut kept = sessions(&site, 10);
     let second = site.step_down(first);
     let begun = Instant::now();
-    // Beyond the moment in which the new holder learns which connections are whose.
+    // Continue past the point at which the new holder learns which node owns each connection.
     while begun.elapsed() < 4 * A_WHILE {
         for stream in &mut kept {
             assert!(answers(stream), "{}", site.all_said());
@@ -200,7 +202,7 @@ fn no_new_connection_is_refused_while_the_address_moves() {
     }
 }
 
-/// A packet may then have to pass several nodes.
+/// After several handovers, a packet may have to be relayed through several nodes.
 #[test]
 fn connections_outlive_one_move_after_another() {
     let Some(site) = site_with_sessions("r") else { return };
@@ -230,14 +232,14 @@ fn a_holder_that_is_ended_waits_for_its_connections() {
     eventually("packets are sent on to nobody", || !relays(&site, second));
 }
 
-/// How many connections a host's frontend `all` has.
+/// Returns the number of current connections on a host's `all` frontend.
 fn connections(site: &Site, host: usize) -> String {
     let stat = site.command(host, "show stat");
     let line = stat.lines().find(|line| line.starts_with("all,FRONTEND,")).unwrap_or_default();
     line.split(',').nth(4).unwrap_or_default().to_owned()
 }
 
-/// A request on a connection that stays open is answered.
+/// Sends a request on a keep-alive connection and returns whether it got a 200 response.
 pub(crate) fn answers(stream: &mut TcpStream) -> bool {
     let asked = stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n");
     let mut buffer = [0; 1024];

@@ -1,4 +1,4 @@
-//! A cluster of version 0.1 that is replaced by this one, node by node, under load.
+//! Rolling upgrade under load from version 0.1 to the current build.
 
 use crate::vip::load::Load;
 use crate::vip::site::{A_WHILE, LIMIT, Mover, Site};
@@ -11,23 +11,23 @@ use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-/// How long a client waits: what is lost on its way is sent again after a second.
+/// Client timeout, long enough for TCP's retransmission after one second.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// Within which a node lets go of the address that was asked to.
+/// Time within which a node releases the VIP after a step-down command.
 const RELEASE: Duration = Duration::from_millis(20);
 
-/// A server whose weight a command changes.
+/// A backend with one server, whose weight the test changes at runtime.
 const FRONT: &str = "backend b\n server s 10.77.0.99:1\n";
 
-/// Version 0.1.
+/// Builds version 0.1 and returns the path of its binary.
 fn earlier() -> PathBuf {
     let built = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/earlier")).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     String::from_utf8(built.stdout).unwrap().trim().into()
 }
 
-/// Waits until a node's runtime API says this.
+/// Waits until a node's response to the command `line` contains `text`.
 fn shows(site: &Site, index: usize, line: &str, text: &str) {
     let begun = Instant::now();
     while !site.command(index, line).contains(text) {
@@ -42,7 +42,7 @@ fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
     let patient = Mover::Lb { patient: true, arguments: &["-W"], more: "", front: FRONT };
     let Some(mut site) = Site::start_as("u", patient, &earlier()) else { return };
     let first = site.holder();
-    // Something that only the data-dirs know.
+    // Create state that exists only in the nodes' data directories.
     assert_eq!(site.command(first, "set weight b/s 77"), "\n");
     let load = Load::waiting(&site.world, (VIP, 80).into(), PATIENCE);
     let begun = Instant::now();
@@ -54,7 +54,7 @@ fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
     let others: Vec<_> = (0..3).filter(|index| *index != first).collect();
     for index in others.iter().copied().chain([first]) {
         if index == first {
-            // Requests that the first version does not know are told, and do no harm.
+            // A request that version 0.1 does not support is reported as such and changes nothing.
             let file =
                 fs::read_to_string(site.world.path(&format!("{}.cfg", Site::name(others[0])))).unwrap();
             let socket = site.world.path(&format!("{}.sock", Site::name(others[0])));
@@ -80,7 +80,8 @@ fn nodes_of_the_first_version_are_replaced_one_by_one_and_no_request_fails() {
     }
     assert_ne!(site.holder(), first);
     let all = load.stop();
-    // Version 0.1 resets what runs on it when it lets go of the address; only its own successors do better.
+    // Version 0.1 resets requests in flight when it releases the VIP; only later versions keep
+    // them.
     let runs_on_it = |from: Instant| from < stepped + RELEASE && stepped < from + RELEASE;
     let (reset, failed): (Vec<_>, Vec<_>) =
         all.iter().filter(|(.., by)| by.is_none()).partition(|(from, ..)| runs_on_it(*from));

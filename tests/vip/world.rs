@@ -1,5 +1,6 @@
-//! Hosts, a client, and the wires between them: network namespaces that are nobody else's. Each host has two interfaces: `eth0`
-//! towards clients, `eth1` towards the other nodes; and `eth2` towards servers, where there are any.
+//! The test network: private network namespaces for the hosts and a client, joined by bridges. Each
+//! host has `eth0` towards clients, `eth1` towards the other nodes and, if there are backend
+//! servers, `eth2` towards them.
 
 use lb_harness::{debian, skip};
 use nix::sched::{CloneFlags, setns};
@@ -9,23 +10,23 @@ use std::process::{Command, Stdio};
 use std::thread::{self, JoinHandle};
 use tempfile::TempDir;
 
-/// The virtual addresses.
+/// The IPv4 VIP.
 pub(crate) const VIP: [u8; 4] = [10, 77, 0, 100];
 pub(crate) const VIP6: &str = "fd77::100";
-/// The client's own.
+/// The client's IPv4 address.
 pub(crate) const CLIENT: [u8; 4] = [10, 77, 0, 99];
 pub(crate) const CLIENT6: &str = "fd77::99";
 
 pub(crate) type Mac = [u8; 6];
 
-/// Towards clients, that of a host; the client's has number 99.
+/// Returns the client-facing MAC address of host `number`. The client has number 0x99.
 pub(crate) const fn mac(number: u8) -> Mac {
     [2, 0x4c, 0x42, 0, 0, number]
 }
 
 pub(crate) const CLIENT_MAC: Mac = mac(0x99);
 
-/// The namespaces.
+/// The network namespaces of one test, deleted on drop.
 pub(crate) struct World {
     tag: String,
     pub(crate) hosts: usize,
@@ -33,7 +34,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// None, and why is said, where it cannot be made.
+    /// Creates the namespaces, or skips the test and returns `None` if that is not possible.
     pub(crate) fn new(name: &str, hosts: usize) -> Option<Self> {
         debian::require_all([debian::IP, debian::NFT]).filter(|_| skip::unless_root())?;
         let tag = format!("lbv{}{name}", std::process::id());
@@ -43,7 +44,8 @@ impl World {
             skip::because("cannot create a network namespace");
             return None;
         }
-        // Whoever may make a namespace may make the rest; what fails there is wrong here, or the kernel's lack.
+        // Privileges are sufficient at this point, so a failure means a bug in the script or a
+        // missing kernel feature.
         if !world.try_sh(&world.script()) {
             skip::missing_tool("cannot create a bridge, a veth pair or a netdev table");
             return None;
@@ -74,7 +76,7 @@ impl World {
                  ip -n {ns} addr add 10.78.0.{number}/24 dev eth1\n"
             );
         }
-        // What lb itself needs of the kernel: a guard on an interface, for either direction.
+        // Probe for the kernel feature that lb's guard needs: netdev ingress and egress hooks.
         script
             + &format!(
                 "ip netns exec {0} nft 'add table netdev probe\n\
@@ -85,7 +87,7 @@ impl World {
             )
     }
 
-    /// Adds wires to a namespace of servers, which has so many addresses, from 10.79.0.101 on.
+    /// Adds a network of backend servers with `count` addresses, starting at 10.79.0.101.
     pub(crate) fn add_servers(&self, count: usize) {
         let (net, servers) = (self.net(), self.servers());
         let mut script = format!(
@@ -108,17 +110,18 @@ impl World {
         self.sh(&script);
     }
 
-    /// The namespace of servers.
+    /// Returns the name of the backend servers' namespace.
     pub(crate) fn servers(&self) -> String {
         format!("{}s", self.tag)
     }
 
-    /// The namespace of the wires: host N's interfaces end there in `pN`, `qN` and `rN`.
+    /// Returns the name of the bridges' namespace, in which host N's interfaces end as `pN`, `qN`
+    /// and `rN`.
     pub(crate) fn net(&self) -> String {
         format!("{}n", self.tag)
     }
 
-    /// A host's namespace.
+    /// Returns the name of a host's namespace.
     pub(crate) fn host(&self, index: usize) -> String {
         format!("{}{index}", self.tag)
     }
@@ -127,7 +130,7 @@ impl World {
         format!("{}c", self.tag)
     }
 
-    /// A name that nothing else has.
+    /// Returns a name prefix unique to this test.
     pub(crate) fn tag(&self) -> &str {
         &self.tag
     }
@@ -144,7 +147,7 @@ impl World {
         Command::new("sh").args(["-ec", script]).stdin(Stdio::null()).status().unwrap().success()
     }
 
-    /// A thread in a namespace.
+    /// Runs `work` on a new thread in a network namespace.
     pub(crate) fn within<T: Send + 'static>(
         namespace: &str,
         work: impl FnOnce() -> T + Send + 'static,
@@ -156,7 +159,7 @@ impl World {
         })
     }
 
-    /// One where the client is.
+    /// Runs `work` on a new thread in the client's namespace.
     pub(crate) fn on_client<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,5 @@
-//! UDP echo at the virtual addresses: every host answers where its kernel lets it, whatever becomes of lb.
+//! UDP echo on the VIPs. Each host responds whenever its kernel delivers the packet, regardless of
+//! lb's state.
 
 use crate::vip::world::{VIP, VIP6, World};
 use socket2::{Domain, Socket, Type};
@@ -19,7 +20,7 @@ fn both() -> [IpAddr; 2] {
     [VIP.into(), VIP6.parse().unwrap()]
 }
 
-/// Answers on a host with its number.
+/// UDP echo servers on all hosts, which append their host index to each reply.
 pub(crate) struct Echo {
     stop: CancellationToken,
     threads: Vec<JoinHandle<()>>,
@@ -65,10 +66,11 @@ fn answer(stop: &CancellationToken, ip: IpAddr, host: usize) {
     }
 }
 
-/// When each question was sent that was answered, and which host did.
+/// Send time and responding host of each successful probe.
 pub(super) type Answers = Vec<(Instant, usize)>;
 
-/// Asks until it is told to stop, on this thread's network; the answers of each family.
+/// Sends probes from the current thread's network namespace until cancelled. Returns the replies
+/// for IPv4 and IPv6.
 pub(super) fn ask(stop: &CancellationToken) -> [Answers; 2] {
     let sockets = both().map(|ip| {
         let socket = UdpSocket::bind((if ip.is_ipv4() { "0.0.0.0" } else { "::" }, 0)).unwrap();
@@ -90,7 +92,7 @@ pub(super) fn ask(stop: &CancellationToken) -> [Answers; 2] {
                     }
                     Ok(_) => {}
                     Err(error) if error.kind() == ErrorKind::WouldBlock => break,
-                    // What came back from a host that has no such address.
+                    // Ignore ICMP errors from a host that does not have the VIP.
                     Err(_) => {}
                 }
             }

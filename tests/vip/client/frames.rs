@@ -1,4 +1,4 @@
-//! What the client asks neighbours, as frames, and what answers say. Pure.
+//! Builds ARP, NDP and ICMP probes as raw Ethernet frames and parses the replies. Does no I/O.
 
 use crate::vip::world::{CLIENT, CLIENT_MAC, CLIENT6, Mac, VIP, VIP6};
 use std::net::Ipv6Addr;
@@ -7,7 +7,7 @@ const EVERYBODY: Mac = [0xff; 6];
 const ICMP: u8 = 1;
 const ICMPV6: u8 = 58;
 
-/// By what somebody shows that it has the address.
+/// The protocol by which a host claims the VIP.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     Arp,
@@ -37,7 +37,7 @@ fn with_checksum(mut message: Vec<u8>, sum: [u8; 2]) -> Vec<u8> {
     message
 }
 
-/// Who has the address, by ARP.
+/// Builds an ARP request for the IPv4 VIP.
 pub(crate) fn who_has() -> Vec<u8> {
     let kind = [0, 1, 8, 0, 6, 4, 0, 1];
     let parts: [&[u8]; 5] = [&kind, &CLIENT_MAC, &CLIENT, &[0; 6], &VIP];
@@ -53,7 +53,7 @@ fn ipv6(to: Mac, destination: [u8; 16], message: Vec<u8>) -> Vec<u8> {
     ethernet(to, 0x86dd, &parts.concat())
 }
 
-/// Who has the address, by neighbour discovery.
+/// Builds an NDP neighbour solicitation for the IPv6 VIP.
 pub(crate) fn solicitation() -> Vec<u8> {
     let target = ip6(VIP6);
     let message: [&[u8]; 4] = [&[135, 0, 0, 0, 0, 0, 0, 0], &target, &[1, 1], &CLIENT_MAC];
@@ -62,7 +62,7 @@ pub(crate) fn solicitation() -> Vec<u8> {
     ipv6(to, asked.try_into().unwrap(), message.concat())
 }
 
-/// An echo request to the address at one machine, of either family.
+/// Builds ICMP and ICMPv6 echo requests for the VIPs, addressed to the MAC `to`.
 pub(crate) fn echoes(to: Mac) -> [Vec<u8>; 2] {
     let request = |kind| vec![kind, 0, 0, 0, 0x4c, 0x42, 0, 1];
     let message = request(8);
@@ -76,7 +76,7 @@ pub(crate) fn echoes(to: Mac) -> [Vec<u8>; 2] {
     [four, ipv6(to, ip6(VIP6), request(128))]
 }
 
-/// Who shows by a frame that it has the address, and by what.
+/// Returns the protocol and sender's MAC address if `frame` claims a VIP.
 pub(crate) fn claim(frame: &[u8]) -> Option<(Kind, Mac)> {
     let (from, body): (Mac, _) = (frame.get(6..12)?.try_into().ok()?, frame.get(14..)?);
     if from == CLIENT_MAC {

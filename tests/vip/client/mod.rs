@@ -1,5 +1,6 @@
-//! The client: asks by HTTP every 10 ms, each time on a new connection, by UDP every 5 ms, and all neighbours at once who has the
-//! address; and notes who answers. Of both families, the virtual address is asked in turn.
+//! A client that probes the VIP and records which host responds: by HTTP every 10 ms on a new
+//! connection, by UDP every 5 ms, and by ARP, NDP and ICMP to all neighbours. HTTP requests
+//! alternate between the IPv4 and IPv6 VIP.
 
 mod echo;
 mod frames;
@@ -16,14 +17,14 @@ use std::thread::{self, JoinHandle, sleep};
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How long an answer may take.
+/// Timeout for an HTTP probe.
 pub(crate) const PATIENCE: Duration = Duration::from_millis(300);
 const EACH: Duration = Duration::from_millis(10);
 
-/// When each request that was answered had begun, and by whom it was answered.
+/// Start time and responding node of each successful request.
 type Answers = Vec<(Instant, String)>;
 
-/// A client at work.
+/// Handle to the running probe threads.
 pub(crate) struct Client {
     stop: DropGuard,
     answers: Arc<Mutex<[Answers; 2]>>,
@@ -32,9 +33,9 @@ pub(crate) struct Client {
     neighbours: JoinHandle<Claims>,
 }
 
-/// What it saw.
+/// Results of all probes.
 pub(crate) struct Seen {
-    /// By family.
+    /// HTTP responses, for IPv4 and IPv6.
     pub(crate) answers: [Answers; 2],
     echoes: [Vec<(Instant, usize)>; 2],
     pub(crate) claims: Claims,
@@ -42,7 +43,7 @@ pub(crate) struct Seen {
 }
 
 impl Client {
-    /// `six`: the IPv6 address is asked, too.
+    /// Starts probing. If `six` is set, HTTP requests also go to the IPv6 VIP.
     pub(crate) fn start(world: &World, six: bool) -> Self {
         let (end, answers) = (CancellationToken::new(), Arc::<Mutex<[Answers; 2]>>::default());
         let (stop, kept) = (end.clone(), Arc::clone(&answers));
@@ -73,7 +74,7 @@ impl Client {
         Self { stop: end.drop_guard(), answers, http, echo, neighbours }
     }
 
-    /// Who answered last, of requests that began after some instant.
+    /// Returns the node that served the latest request started after `since`.
     pub(crate) fn answered_since(&self, since: Instant) -> Option<String> {
         let answers = self.answers.lock().unwrap();
         let all = answers.iter().flatten().filter(|(at, _)| *at >= since);
@@ -91,31 +92,33 @@ impl Client {
 }
 
 impl Seen {
-    /// The longest time without an answer by HTTP, of questions asked within a time.
+    /// Returns the longest gap between successful HTTP probes sent from `from` to `to`.
     pub(crate) fn outage(&self, from: Instant, to: Instant) -> Duration {
         let gaps = self.answers.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
         gaps.max().unwrap_or_default()
     }
 
-    /// The same by UDP.
+    /// Returns the longest gap between successful UDP probes sent from `from` to `to`.
     pub(crate) fn silence(&self, from: Instant, to: Instant) -> Duration {
         let gaps = self.echoes.iter().map(|answers| gap(answers.iter().map(|(at, _)| *at), from, to));
         gaps.max().unwrap_or_default()
     }
 
-    /// When it stopped.
+    /// Returns the time at which probing stopped.
     pub(crate) fn ended(&self) -> Instant {
         self.ended
     }
 }
 
-/// The longest pause within a time; none where there is nothing.
+/// Returns the longest gap between consecutive times from `from` to `to`, or zero if there are
+/// fewer than two.
 fn gap(answers: impl Iterator<Item = Instant>, from: Instant, to: Instant) -> Duration {
     let answers: Vec<_> = answers.filter(|at| *at >= from && *at <= to).collect();
     answers.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
 }
 
-/// Asks once, on this thread's network.
+/// Sends one HTTP request from the current thread's network namespace and returns the responding
+/// node's name.
 pub(crate) fn ask(ip: IpAddr) -> Option<String> {
     glance(SocketAddr::new(ip, 80), PATIENCE)
 }

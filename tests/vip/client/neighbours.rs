@@ -1,4 +1,4 @@
-//! Who answers for the address at the same time: all are asked every 5 ms, by ARP, NDP and ICMP of both families.
+//! Detects split brain by probing all hosts for the VIP every 5 ms with ARP, NDP, ICMP and ICMPv6.
 
 use super::frames::{KINDS, Kind, claim, echoes, solicitation, who_has};
 use crate::vip::sys::{ALL, frames_on};
@@ -14,21 +14,22 @@ use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
 const EACH: Duration = Duration::from_millis(5);
-/// Who answers again within this has not lost the address and got it back.
+/// A host that responds again within this time cannot have lost and regained the VIP in between.
 const AT_ONCE: Duration = Duration::from_millis(250);
 
-/// An answer or an announcement.
+/// A reply or announcement in which a host claims the VIP.
 struct Claim {
-    /// When the kernel received it, by its wall clock: a client that is kept waiting for its turn is no measure.
+    /// Kernel receive timestamp (wall clock), which is unaffected by scheduling delays in the
+    /// client.
     at: Duration,
     kind: Kind,
     mac: Mac,
 }
 
-/// All of them, as they came.
+/// All claims, in order of arrival.
 pub(crate) struct Claims(Vec<Claim>);
 
-/// Asks until it is told to stop, on this thread's network.
+/// Probes from the current thread's network namespace until cancelled.
 pub(super) fn ask(stop: &CancellationToken, hosts: usize) -> Claims {
     let index = nix::net::if_::if_nametoindex("eth0").unwrap();
     let flags = SockFlag::SOCK_NONBLOCK | SockFlag::SOCK_CLOEXEC;
@@ -53,7 +54,7 @@ pub(super) fn ask(stop: &CancellationToken, hosts: usize) -> Claims {
     Claims(claims)
 }
 
-/// What has come, if anything, and when.
+/// Returns the length and timestamp of the next received frame, if any.
 fn receive(socket: i32, frame: &mut [u8]) -> Option<(usize, Duration)> {
     let mut space = nix::cmsg_space!(nix::sys::time::TimeSpec);
     let mut parts = [IoSliceMut::new(frame)];
@@ -62,7 +63,7 @@ fn receive(socket: i32, frame: &mut [u8]) -> Option<(usize, Duration)> {
         ControlMessageOwned::ScmTimestampns(at) => Some(Duration::from(at)),
         _ => None,
     });
-    // A frame that was cut to the buffer is none of those that are looked for.
+    // Truncation is harmless: all relevant frames fit in the buffer.
     Some((message.bytes, at.unwrap()))
 }
 
@@ -71,7 +72,8 @@ impl Claims {
         self.0.iter().filter(move |claim| claim.kind == kind)
     }
 
-    /// For how long two answered by this: one after the other had, and at once the other again.
+    /// Returns how long two hosts claimed the VIP at once by protocol `kind`, detected as one
+    /// host's claim between two closely spaced claims of another.
     fn dual_by(&self, kind: Kind) -> Duration {
         let claims: Vec<_> = self.by(kind).collect();
         let mut dual = Duration::ZERO;
@@ -86,16 +88,18 @@ impl Claims {
         dual
     }
 
-    /// For how long two answered, by whatever they did longest.
+    /// Returns the longest time, over all protocols, during which two hosts claimed the VIP at
+    /// once.
     pub(crate) fn dual(&self) -> Duration {
         KINDS.map(|kind| self.dual_by(kind)).into_iter().max().unwrap_or_default()
     }
 
-    /// For how long one still answered, in whatever way, after another had begun to: where the address moves once.
+    /// Returns how long the old holder still claimed the VIP after the new one started to. Assumes
+    /// that the VIP moved once.
     pub(crate) fn relapse(&self) -> Duration {
         let mut late = Duration::ZERO;
         for kind in KINDS {
-            // In the order in which they began: who, when first, when last.
+            // Each host's MAC with its first and last claim, ordered by first claim.
             let mut turns: Vec<(Mac, Duration, Duration)> = Vec::new();
             for claim in self.by(kind) {
                 match turns.iter_mut().find(|(known, ..)| *known == claim.mac) {
@@ -109,7 +113,7 @@ impl Claims {
         late
     }
 
-    /// How many have answered, by each.
+    /// Returns the number of distinct hosts that claimed the VIP, per protocol.
     pub(crate) fn claimants(&self) -> [usize; 3] {
         KINDS.map(|kind| {
             let mut macs: Vec<Mac> = self.by(kind).map(|claim| claim.mac).collect();
@@ -124,7 +128,7 @@ impl Claims {
 mod tests {
     use super::*;
 
-    /// Answers of two hosts, each after so many milliseconds.
+    /// Returns the overlap for ARP claims given as (host, time in milliseconds).
     fn dual(answers: &[(u8, u64)]) -> Duration {
         let claim = |&(host, at): &(u8, u64)| Claim {
             at: Duration::from_millis(at),
