@@ -1,11 +1,11 @@
-//! `-D` and `daemon`.
+//! Daemon mode: the `-D` flag and the `daemon` keyword.
 
 use crate::process::program::{End, LIMIT, Place, children, exists, is_lb, main_says, needs_lb, status};
 use lb_harness::eventually;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Kills the daemon of a pid file.
+/// PID of a daemon that is killed, along with its children, on drop.
 struct Daemon(i32);
 
 impl Daemon {
@@ -32,7 +32,7 @@ fn the_starter_ends_with_success_once_the_daemon_serves() {
         let place = Place::new();
         let config = place.config(global);
         let ended = place.run(args.into_iter().chain(["-f", config.to_str().unwrap()]));
-        // haproxy's starter may end a moment before the pid file is written
+        // HAProxy's parent process may exit just before the PID file is written.
         assert!(is_lb() || eventually(LIMIT, || place.pid_in("pid").is_some()));
         let daemon = Daemon::of(&place);
         assert_eq!(ended.end, End::Code(0), "{ended:?}");
@@ -43,7 +43,7 @@ fn the_starter_ends_with_success_once_the_daemon_serves() {
             session.rsplit_once(')').unwrap().1.split_whitespace().nth(3).unwrap().parse().unwrap();
         assert_eq!(session, daemon.0, "leads its own session");
         if !is_lb() {
-            std::thread::sleep(std::time::Duration::from_millis(500)); // its signal handlers come later
+            std::thread::sleep(std::time::Duration::from_millis(500)); // HAProxy installs its signal handlers later.
         }
         kill(Pid::from_raw(daemon.0), Signal::SIGUSR1).unwrap();
         assert!(eventually(LIMIT, || !exists(daemon.0)), "{:?}", status(daemon.0));

@@ -1,4 +1,4 @@
-//! What a stop does to requests under way.
+//! Effect of soft and hard stops on requests in progress.
 
 use crate::process::program::{End, LIMIT, Place};
 use lb_harness::eventually;
@@ -9,7 +9,8 @@ use std::net::{TcpListener, TcpStream};
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n";
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// A client whose request has reached the server, and the server's side of it.
+/// Sends a request and waits until it reaches the server. Returns the client's and the server's
+/// socket.
 fn request(place: &Place, server: &TcpListener) -> (TcpStream, TcpStream) {
     let mut client = TcpStream::connect(place.front).unwrap();
     client.set_read_timeout(Some(LIMIT)).unwrap();

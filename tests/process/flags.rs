@@ -1,4 +1,4 @@
-//! Flags that answer and end, and their exit codes.
+//! Command-line flags that print a result and exit, and their exit codes.
 
 use crate::process::program::{self, End, Place, is_lb, main_says, needs_lb};
 use std::fs::File;
@@ -6,7 +6,8 @@ use std::io::Seek;
 use std::os::unix::fs::MetadataExt;
 use std::process::Command;
 
-/// The words of a line, with `CFG` for a good configuration.
+/// Runs the binary with the arguments in `line`, replacing `CFG` with the path of a valid
+/// configuration.
 fn run(place: &Place, line: &str) -> crate::process::program::Ended {
     let config = place.config("");
     place.run(line.split_whitespace().map(|word| match word {
@@ -78,7 +79,8 @@ fn a_bad_configuration_names_file_and_line() {
     assert_eq!((quiet.end, quiet.stderr.as_str()), (End::Code(1), ""));
 }
 
-/// systemd names the file behind stderr in the environment where that is its journal.
+/// systemd sets `JOURNAL_STREAM` to the device and inode of stderr when that is connected to the
+/// journal.
 #[test]
 fn the_journal_is_told_how_grave_a_message_is() {
     if !needs_lb() {
@@ -233,7 +235,7 @@ fn loaded_object_files_are_listed() {
 #[test]
 fn the_check_ends_with_what_lb_does_not_do() {
     let place = Place::new();
-    // The error of one line hides nothing of the others.
+    // An error on one line does not hide those on other lines.
     let front = format!("frontend f\n mode http\n bind {}\n filter spoe\n nonsense\n", place.front);
     place.write("mixed.cfg", &format!("{front} http-request set-bandwidth-limit x\n filter bwlim-in x\n"));
     if !needs_lb() {

@@ -1,4 +1,4 @@
-//! Listening sockets that go from process to process, while clients connect.
+//! Transfer of listening sockets between processes (`-x`) while clients connect.
 
 use crate::process::program::{End, LIMIT, Place, Running, path};
 use crate::process::reload::command;
@@ -13,12 +13,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::JoinHandle;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// Clients at once.
+/// Number of concurrent clients.
 const CLIENTS: usize = 4;
-/// Answers before and after the change that the test waits for.
+/// Number of responses to wait for before and after the handover.
 const ANSWERS: usize = 100;
 
-/// Clients that make a new connection for each request, until told to stop.
+/// Background clients that open a new connection for each request.
 struct Load {
     stop: DropGuard,
     answers: Arc<AtomicUsize>,
@@ -47,7 +47,7 @@ impl Load {
         Self { stop: stop.drop_guard(), answers, clients }
     }
 
-    /// Waits for that many more answers.
+    /// Waits for another `ANSWERS` responses.
     fn go_on(&self) {
         let from = self.answers.load(Ordering::Relaxed);
         assert!(eventually(LIMIT, || self.answers.load(Ordering::Relaxed) >= from + ANSWERS));
@@ -59,7 +59,7 @@ impl Load {
     }
 }
 
-/// Asks, and reads to the end.
+/// Sends a request and reads the response until EOF.
 fn whole(mut stream: impl Read + Write) -> std::io::Result<String> {
     stream.write_all(b"GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
@@ -67,7 +67,7 @@ fn whole(mut stream: impl Read + Write) -> std::io::Result<String> {
     Ok(answer)
 }
 
-/// Addresses that processes share.
+/// The listening addresses shared by the old and new process.
 struct Addresses {
     place: Place,
     wild: SocketAddr,
@@ -78,7 +78,7 @@ impl Addresses {
         Self { place: Place::new(), wild: loopback::free_port().unwrap() }
     }
 
-    /// A configuration that answers with this name; the first argument names its file.
+    /// Writes `<name>.cfg`, whose frontend responds with `name`, and returns its path.
     fn config(&self, name: &str, threads: usize) -> PathBuf {
         let (front, port, dir) = (self.place.front, self.wild.port(), self.place.dir.path().display());
         self.place.write(
@@ -97,7 +97,7 @@ impl Addresses {
         self.place.path("cli")
     }
 
-    /// Who answers at each address.
+    /// Returns the response body from each listening address.
     fn answers(&self) -> [String; 4] {
         use std::os::linux::net::SocketAddrExt as _;
         let name = |answer: std::io::Result<String>| {
@@ -121,7 +121,7 @@ impl Addresses {
     }
 }
 
-/// Starts a program that takes the sockets of one that runs, which then finishes.
+/// Starts a process that takes over the sockets of `old` and soft-stops it.
 fn succeed(addresses: &Addresses, program: &Path, config: &Path, old: &Running, more: &[&str]) -> Running {
     let cli = addresses.cli();
     let args = ["-f", config.to_str().unwrap(), "-x", cli.to_str().unwrap(), "-sf", &old.pid().to_string()]
@@ -129,7 +129,8 @@ fn succeed(addresses: &Addresses, program: &Path, config: &Path, old: &Running, 
     addresses.place.spawn_program(program, more.iter().map(|word| (*word).to_owned()).chain(args))
 }
 
-/// A new process takes over while clients connect: none fails, all addresses are the new one's, and the old one ends.
+/// Checks a handover under load: no request fails, the new process serves every address and the old
+/// one exits.
 fn hands_over(from: (&Path, usize), to: (&Path, usize), more: &[&str]) {
     let addresses = Addresses::new();
     let (old, new) = (addresses.config("old", from.1), addresses.config("new", to.1));
@@ -162,7 +163,8 @@ fn from_haproxy_to_lb_and_back() {
     let Some(haproxy) = HAPROXY.require() else { return };
     let lb = path();
     hands_over((&haproxy, 1), (&lb, 2), &["-db"]);
-    // haproxy takes one socket of an address, and what had come to those of further threads may be reset.
+    // Use one thread: HAProxy takes only one socket per address, so connections queued on the
+    // others could be reset.
     hands_over((&lb, 1), (&haproxy, 2), &["-db"]);
 }
 

@@ -1,9 +1,9 @@
-//! `user`, `group`, `chroot`: who carries traffic.
+//! Privilege dropping in the worker process: `user`, `group` and `chroot`.
 
 use crate::process::program::{End, Place, is_lb, status};
 use nix::sys::signal::Signal;
 
-/// Everybody's user and group for nothing in particular.
+/// Returns the `nobody` user and its group, or skips the test if it is not running as root.
 fn nobody() -> Option<(nix::unistd::User, nix::unistd::Group)> {
     if !lb_harness::skip::unless_root() {
         return None;

@@ -1,10 +1,10 @@
-//! `show info` tells what is there, and 0 only of what is not.
+//! `show info` reports real values for peers, compression and memory rather than constant zeros.
 
 use crate::process::program::{LIMIT, Place};
 use crate::process::reload::{DEFAULTS, cli};
 use lb_harness::{ask, eventually, loopback};
 
-/// A field, as a number.
+/// Returns a numeric field of `show info`.
 fn field(place: &Place, name: &str) -> Option<u64> {
     let info = cli(place, "show info");
     info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(": ")?.parse().ok())

@@ -1,4 +1,4 @@
-//! One process in the foreground, and its signals.
+//! Signal handling of a single foreground process.
 
 use crate::process::program::{End, LIMIT, Place};
 use lb_harness::eventually;

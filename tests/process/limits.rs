@@ -1,4 +1,4 @@
-//! Descriptors and connections.
+//! Limits on file descriptors, connections and session rate.
 
 use crate::process::program::{End, LIMIT, Place, main_says, open_files};
 use lb_harness::eventually;
@@ -7,7 +7,7 @@ use std::net::TcpStream;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-/// Runs `prlimit` before the program: soft and hard limit of open files.
+/// Runs the binary under `prlimit` with the given `soft:hard` limit on open files.
 fn limited(place: &Place, limits: &str, global: &str) -> crate::process::program::Ended {
     let config = place.config(global);
     let output = Command::new("prlimit")
@@ -47,7 +47,7 @@ fn the_limit_follows_maxconn() {
     assert!(soft >= 2 * maxconn, "{soft}");
 }
 
-/// Resident memory of a process, in KB.
+/// Returns the resident memory of a process, in KB.
 fn resident(pid: i32) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
     let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
@@ -64,7 +64,7 @@ fn a_client_that_has_said_nothing_costs_no_buffer() {
     let descriptors = || std::fs::read_dir(format!("/proc/{}/fd", running.pid())).unwrap().count();
     let clients: Vec<_> = (0..CLIENTS).map(|_| TcpStream::connect(place.front).unwrap()).collect();
     assert!(eventually(LIMIT, || descriptors() > clients.len()));
-    // An exchange has two buffers of 16 KB; the first connections also warm the process up.
+    // An exchange would allocate two 16 KB buffers. The bound allows for warm-up allocations.
     let grown = resident(running.pid()).saturating_sub(before);
     assert!(grown < 16 * CLIENTS as u64, "{grown} KB");
 }
@@ -83,6 +83,6 @@ fn sessions_come_no_faster_than_they_may() {
         stream.read_to_string(&mut answer).unwrap();
         assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
     }
-    // Twenty at once, and the others twenty a second.
+    // The first 20 sessions are accepted at once and the rest at 20 per second.
     assert!(start.elapsed() >= Duration::from_secs(1), "{:?}", start.elapsed());
 }

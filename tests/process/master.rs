@@ -1,4 +1,4 @@
-//! `-W`: a monitor and a worker.
+//! Master-worker mode (`-W`): a monitor process and a worker process.
 
 use crate::process::program::{End, LIMIT, Place, Running, exists, is_lb};
 use lb_harness::eventually;
@@ -80,7 +80,7 @@ fn the_worker_does_not_outlive_its_monitor() {
     let worker = running.worker().unwrap();
     running.signal(Signal::SIGKILL);
     running.wait();
-    // the first thread is gone before the others are
+    // The main thread exits before the others, so also wait for the listener to close.
     assert!(eventually(LIMIT, || !exists(worker) && !place.listens()));
 }
 
@@ -104,12 +104,12 @@ fn systemd_hears_of_readiness_and_the_end() {
         let length = socket.recv(&mut buffer).unwrap();
         String::from_utf8_lossy(&buffer[..length]).into_owned()
     };
-    // As Debian's file has it: with `-Ws` that means nothing.
+    // Debian's default configuration has `daemon`, which `-Ws` ignores.
     let config = place.config(" daemon");
     let running = place.spawn_with(["-Ws", "-f", config.to_str().unwrap()], &[("NOTIFY_SOCKET", &path)]);
     let mut ready = hear();
     if !is_lb() && ready.starts_with("RELOADING=1") {
-        ready = hear(); // haproxy's master starts itself again
+        ready = hear(); // HAProxy's master re-executes itself.
     }
     assert!(ready.contains("READY=1\n"), "{ready}");
     assert!(ready.contains(&format!("MAINPID={}", running.pid())), "{ready}");
@@ -137,12 +137,12 @@ fn systemd_hears_of_readiness_and_the_end() {
 fn no_one_keeps_the_output_after_the_end() {
     for signal in [Signal::SIGINT, Signal::SIGTERM, Signal::SIGUSR1] {
         let place = Place::new();
-        // `end_by` waits for the end of both streams
+        // `end_by` waits for EOF on stdout and stderr.
         start(&place, "").end_by(signal);
     }
 }
 
-/// Sends one line, closes that side, and reads the answer up to the end of the connection.
+/// Sends one line, calls `close` to shut down the write side, and reads the response until EOF.
 fn command(mut socket: impl std::io::Read + std::io::Write, line: &str, close: impl FnOnce()) -> String {
     socket.write_all(line.as_bytes()).unwrap();
     close();

@@ -1,7 +1,8 @@
-//! The life of the process, seen from outside: flags, exit codes, signals, monitor and worker, background, identity,
-//! limits, threads.
+//! Black-box tests of the process lifecycle: flags, exit codes, signals, monitor and worker, daemon
+//! mode, privileges, limits and threads.
 //!
-//! `PROCESS_TEST_PROGRAM=target/oracle/bin/haproxy` runs the same tests on HAProxy 3.2, except those of what only lb has.
+//! `PROCESS_TEST_PROGRAM=target/oracle/bin/haproxy` runs these tests on HAProxy 3.2, except those
+//! for lb-only features.
 
 mod background;
 mod drain;

@@ -1,4 +1,4 @@
-//! Starting the program in every way that its command line has.
+//! Runs the binary under test with arbitrary command lines and inspects its processes.
 
 use lb_harness::{eventually, loopback};
 use nix::sys::signal::{Signal, kill};
@@ -15,15 +15,15 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// No wait is longer.
+/// Timeout for every wait.
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
-/// The program under test.
+/// Returns the path of the binary under test.
 pub(crate) fn path() -> PathBuf {
     std::env::var_os("PROCESS_TEST_PROGRAM").map_or_else(|| crate::lb().into(), PathBuf::from)
 }
 
-/// The program under test is lb, not haproxy.
+/// Returns whether the binary under test is lb rather than HAProxy.
 pub(crate) fn is_lb() -> bool {
     std::env::var_os("PROCESS_TEST_PROGRAM").is_none()
 }
@@ -36,25 +36,25 @@ pub(crate) fn needs_lb() -> bool {
     is_lb()
 }
 
-/// How the program names itself in messages about its start.
+/// Formats `text` as a startup error, with HAProxy's `[<path>.main()]` prefix.
 pub(crate) fn main_says(text: &str) -> String {
     format!(" : [{}.main()] {text}\n", path().display())
 }
 
-/// A folder with configuration files, and an address to listen on.
+/// A temporary directory for configuration files, and a free listening address.
 pub(crate) struct Place {
     pub(crate) dir: TempDir,
     pub(crate) front: SocketAddr,
 }
 
-/// How a program ended.
+/// Exit code or terminating signal of a process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum End {
     Code(i32),
     Signal(i32),
 }
 
-/// What a program that ended wrote, and how it ended.
+/// Exit status and output of a finished process.
 #[derive(Debug)]
 pub(crate) struct Ended {
     pub(crate) end: End,
@@ -78,7 +78,8 @@ impl Place {
         path
     }
 
-    /// A configuration that answers `ok` at [`Place::front`], with these lines in its global section.
+    /// Writes a configuration that responds `ok` on [`Place::front`], with `global` as its global
+    /// section.
     pub(crate) fn config(&self, global: &str) -> PathBuf {
         let front = self.front;
         self.write(
@@ -90,7 +91,7 @@ impl Place {
         )
     }
 
-    /// One whose requests go to this server.
+    /// Writes a configuration that forwards requests to `server`.
     pub(crate) fn forwarding(&self, global: &str, server: SocketAddr) -> PathBuf {
         let front = self.front;
         self.write(
@@ -103,19 +104,19 @@ impl Place {
         )
     }
 
-    /// Runs to the end.
+    /// Runs the binary under test until it exits.
     pub(crate) fn run<S: AsRef<std::ffi::OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Ended {
         let mut running = self.spawn(args);
         let end = running.wait();
         running.output(end)
     }
 
-    /// Starts.
+    /// Starts the binary under test without waiting for it to listen.
     pub(crate) fn spawn<S: AsRef<std::ffi::OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Running {
         self.spawn_with(args, &[])
     }
 
-    /// Starts with more environment.
+    /// Starts the binary under test with extra environment variables.
     pub(crate) fn spawn_with<S: AsRef<std::ffi::OsStr>>(
         &self,
         args: impl IntoIterator<Item = S>,
@@ -126,7 +127,7 @@ impl Place {
         self.spawn_command(command)
     }
 
-    /// Starts another program.
+    /// Starts `program` without waiting for it to listen.
     pub(crate) fn spawn_program<S: AsRef<std::ffi::OsStr>>(
         &self,
         program: &Path,
@@ -150,12 +151,12 @@ impl Place {
         Running { child, stdout, stderr, ended: false }
     }
 
-    /// Starts, and waits until it listens.
+    /// Starts the binary under test and waits until it is listening.
     pub(crate) fn start<S: AsRef<std::ffi::OsStr>>(&self, args: impl IntoIterator<Item = S>) -> Running {
         self.start_program(&path(), args)
     }
 
-    /// Starts another program, and waits until it listens.
+    /// Starts `program` and waits until it is listening.
     pub(crate) fn start_program<S: AsRef<std::ffi::OsStr>>(
         &self,
         program: &Path,
@@ -174,13 +175,13 @@ impl Place {
         TcpStream::connect_timeout(&self.front, Duration::from_millis(500)).is_ok()
     }
 
-    /// The process id in a file.
+    /// Reads a PID from the file `name`.
     pub(crate) fn pid_in(&self, name: &str) -> Option<i32> {
         fs::read_to_string(self.path(name)).ok()?.trim().parse().ok()
     }
 }
 
-/// A program that was started; killed when dropped, with its child.
+/// A running process. Dropping it kills the process and its children.
 pub(crate) struct Running {
     child: Child,
     stdout: Output,
@@ -193,17 +194,18 @@ impl Running {
         self.child.id() as i32
     }
 
-    /// The worker, if there is a monitor.
+    /// Returns the worker's PID, if this process is a monitor.
     pub(crate) fn worker(&self) -> Option<i32> {
         children(self.pid()).first().copied()
     }
 
-    /// Waits until signals have handlers: listening alone does not say so.
+    /// Waits until the signal handlers are installed, which may happen after the process starts
+    /// listening.
     fn settle(&self) {
         let of = self.worker().unwrap_or(self.pid());
         assert!(eventually(LIMIT, || handles_usr1(of) && handles_usr1(self.pid())), "no signal handlers");
         if !is_lb() {
-            std::thread::sleep(Duration::from_millis(500)); // haproxy's master starts itself again meanwhile
+            std::thread::sleep(Duration::from_millis(500)); // Allow time for HAProxy's master to re-execute itself.
         }
     }
 
@@ -216,7 +218,7 @@ impl Running {
         self.ended
     }
 
-    /// How it ends.
+    /// Waits for the process to exit and returns its status.
     pub(crate) fn wait(&mut self) -> End {
         assert!(eventually(LIMIT, || self.has_ended()), "does not end");
         let status = self.child.wait().unwrap();
@@ -227,20 +229,20 @@ impl Running {
         }
     }
 
-    /// Waits until the program has said this so often on standard error.
+    /// Waits until `text` has appeared `times` times on stderr.
     pub(crate) fn says(&self, text: &str, times: usize) {
         let said = || self.stderr.text().matches(text).count() >= times;
         assert!(eventually(LIMIT, said), "not said {times} times: {text}\n{}", self.stderr.text());
     }
 
-    /// What it wrote until both streams were closed by all who held them.
+    /// Returns the complete output, once every process holding stdout or stderr has closed them.
     pub(crate) fn output(&self, end: End) -> Ended {
         let is_whole = || self.stdout.reader.is_finished() && self.stderr.reader.is_finished();
         assert!(eventually(LIMIT, is_whole), "somebody keeps the output open");
         Ended { end, stdout: self.stdout.text(), stderr: self.stderr.text() }
     }
 
-    /// Sends a signal, and says how it ended and what it had written.
+    /// Sends a signal, waits for the process to exit and returns its status and output.
     pub(crate) fn end_by(mut self, signal: Signal) -> Ended {
         self.signal(signal);
         let end = self.wait();
@@ -260,7 +262,7 @@ impl Drop for Running {
     }
 }
 
-/// The bytes that a program has written to a stream, and the thread that reads them.
+/// The captured output of one stream, and the thread that reads it.
 struct Output {
     bytes: Arc<Mutex<Vec<u8>>>,
     reader: JoinHandle<()>,
@@ -284,7 +286,7 @@ fn collect(pipe: Option<impl Read + Send + 'static>) -> Output {
     Output { bytes, reader }
 }
 
-/// The children of a process.
+/// Returns the PIDs of a process's children.
 pub(crate) fn children(pid: i32) -> Vec<i32> {
     let parent = |entry: &fs::DirEntry| -> Option<(i32, i32)> {
         let child = entry.file_name().to_str()?.parse().ok()?;
@@ -295,14 +297,14 @@ pub(crate) fn children(pid: i32) -> Vec<i32> {
     all.filter_map(|entry| parent(&entry)).filter(|&(_, of)| of == pid).map(|(child, _)| child).collect()
 }
 
-/// `/proc/PID/status`.
+/// Returns the fields of `/proc/PID/status`.
 pub(crate) fn status(pid: i32) -> BTreeMap<String, String> {
     let text = fs::read_to_string(format!("/proc/{pid}/status")).unwrap_or_default();
     let fields = text.lines().filter_map(|line| line.split_once(':'));
     fields.map(|(name, value)| (name.to_owned(), value.trim().to_owned())).collect()
 }
 
-/// Soft and hard limit of open files.
+/// Returns a process's soft and hard limit on open files.
 pub(crate) fn open_files(pid: i32) -> Option<(u64, u64)> {
     let text = fs::read_to_string(format!("/proc/{pid}/limits")).ok()?;
     let line = text.lines().find(|line| line.starts_with("Max open files"))?;

@@ -1,4 +1,4 @@
-//! Backends that commands keep rules from choosing.
+//! The `publish backend` and `unpublish backend` commands.
 
 use crate::process::program::{LIMIT, Place, needs_lb};
 use crate::process::reload::{body, command};
@@ -39,7 +39,7 @@ fn rules_pass_over_what_is_not_published() {
         "Backend unpublished.\n\nNo such backend.\n\n"
     );
     assert_eq!(answers(), "c");
-    // A reload keeps it.
+    // The unpublished state survives a reload.
     place.write("lb.cfg", &config("e"));
     running.signal(Signal::SIGUSR2);
     assert!(eventually(LIMIT, || answers() != "c"));

@@ -1,4 +1,4 @@
-//! Names of servers: what the program asks name servers, and what it makes of their answers.
+//! Runtime DNS resolution of server names: the queries sent and the effect of their responses.
 
 use crate::process::program::{LIMIT, Place, Running};
 use lb_harness::{NameServer, Say, Syslog, eventually};
@@ -7,7 +7,7 @@ use std::net::{IpAddr, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::time::Duration;
 
-/// A program whose backend `b` has these lines, with these name servers.
+/// A running proxy with a `resolvers` section and one backend, `b`.
 struct Stand {
     place: Place,
     log: Syslog,
@@ -47,7 +47,8 @@ impl Stand {
         answer
     }
 
-    /// Name, address, operational and administrative state, weight, host name and port of each server.
+    /// Returns each server's name, address, operational state, administrative state, weight, FQDN
+    /// and port.
     fn servers(&self) -> Vec<String> {
         let answer = self.ask("show servers state b");
         let lines = answer.lines().filter(|line| line.starts_with(|c: char| c.is_ascii_digit()));

@@ -1,4 +1,5 @@
-//! Rings whose section has servers: each gets every line, also those from before it could be reached.
+//! Rings with `server` lines: each server receives every message, including those logged while it
+//! was unreachable.
 
 use crate::process::program::{LIMIT, Place};
 use crate::process::reload::{body, command};
@@ -7,7 +8,7 @@ use std::io::Read;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// The bytes before `end`.
+/// Reads up to the delimiter `end` and returns the text before it.
 fn until(stream: &mut TcpStream, end: u8) -> String {
     let mut text = Vec::new();
     let mut byte = [0];
@@ -20,7 +21,7 @@ fn until(stream: &mut TcpStream, end: u8) -> String {
     }
 }
 
-/// Reads so many messages, each with its length before it or a line feed behind.
+/// Reads `messages` syslog messages, either octet-counted or newline-terminated.
 fn read(stream: &mut TcpStream, counted: bool, messages: usize) -> Vec<String> {
     stream.set_read_timeout(Some(LIMIT)).unwrap();
     let mut one = || {
@@ -56,7 +57,7 @@ fn config(place: &Place, servers: &str) -> String {
     )
 }
 
-/// The paths that lines tell of.
+/// Returns the request path in each log line.
 fn paths(lines: &[String]) -> Vec<&str> {
     lines.iter().map(|line| line.rsplit(' ').next().unwrap()).collect()
 }
@@ -86,13 +87,13 @@ fn each_server_gets_each_line_as_its_protocol_says() {
         assert!(got.iter().all(|line| line.starts_with("<134>1 ")), "{got:?}");
         assert_eq!(paths(&got), ["/", "/", "/"]);
     }
-    // One that ends its connection is connected to again, and gets what it has not got.
+    // After a server closes its connection, lb reconnects and resumes with the next unsent message.
     drop(first);
     let mut second = accept(&lines);
     request(place.front, 2);
     assert_eq!(read(&mut second, false, 2).len(), 2);
     assert_eq!(read(&mut counted, true, 2).len(), 2);
-    // One that was not there gets all that the ring still has.
+    // A server that starts late receives all messages still in the ring.
     let late = TcpListener::bind(late).unwrap();
     assert_eq!(read(&mut accept(&late), false, 5).len(), 5);
     assert!(
@@ -118,7 +119,7 @@ fn a_reload_keeps_the_connections_of_what_stays() {
     running.signal(nix::sys::signal::Signal::SIGUSR2);
     let mut comes = accept(&two);
     request(place.front, 1);
-    // What came before it is none of the new one's.
+    // The added server does not receive messages logged before the reload.
     for stream in [&mut stays, &mut comes] {
         assert_eq!(read(stream, false, 1).len(), 1);
         stream.set_read_timeout(Some(Duration::from_millis(100))).unwrap();

@@ -1,4 +1,4 @@
-//! What operators see of running sessions, and how they end them.
+//! Listing and terminating sessions with `show sess` and `shutdown session`.
 
 use crate::process::program::{End, LIMIT, Place, Running, is_lb, needs_lb};
 use crate::process::reload::command;
@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
-/// A proxy before a server that takes requests and answers none.
+/// A proxy in front of a server that accepts requests and only responds when the test does.
 struct Scene {
     place: Place,
     tcp: SocketAddr,
@@ -45,7 +45,7 @@ impl Scene {
         command(&self.place.path("cli"), text)
     }
 
-    /// The lines of what runs, without sessions of the runtime API.
+    /// Returns the lines of `show sess`, excluding runtime API sessions.
     fn rows(&self) -> Vec<String> {
         let all = self.cli("show sess");
         all.lines()
@@ -61,7 +61,8 @@ impl Scene {
         client
     }
 
-    /// A client, and its server once its request is there.
+    /// Sends `text` and waits until it reaches the server. Returns the client's and the server's
+    /// socket.
     fn served(&self, to: SocketAddr, text: &str) -> (TcpStream, TcpStream) {
         let client = self.client(to, text);
         let (mut served, _) = self.server.accept().unwrap();
@@ -69,7 +70,7 @@ impl Scene {
         (client, served)
     }
 
-    /// What it has logged.
+    /// Stops the proxy and returns its log.
     fn log(self) -> String {
         let ended = self.running.end_by(Signal::SIGTERM);
         assert_eq!(ended.end, End::Signal(Signal::SIGTERM as i32));
@@ -81,7 +82,7 @@ fn get(path: &str) -> String {
     format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n")
 }
 
-/// The number that a row begins with.
+/// Returns the session ID at the start of a `show sess` line.
 fn id(row: &str) -> &str {
     row.split(':').next().unwrap()
 }
@@ -145,7 +146,8 @@ fn one_that_waits_for_its_server_is_answered_and_goes_on() {
         assert!(is_open(&mut client) && is_open(&mut other));
         assert_eq!(scene.rows().len(), 1);
         if is_lb() {
-            // haproxy gives the number to the next, which is the asker.
+            // HAProxy would reuse the ID for the next session, which is the one sending this
+            // command.
             let again = scene.cli(&format!("shutdown session {}", id(row)));
             assert_eq!(again, "No such session (use 'show sess').\n\n");
         }
@@ -242,7 +244,7 @@ fn threads_and_descriptors_are_shown() {
     let scene = Scene::new(2);
     let (_client, _served) = scene.served(scene.place.front, &get("/a"));
     let activity = scene.cli("show activity");
-    // The request, and the session that asks.
+    // The two sessions are the request and this runtime API session.
     assert!(activity.contains("\nsessions: 2 [ "), "{activity}");
     assert!(!scene.cli("show activity 0").contains('['));
     assert_eq!(scene.cli("show threads").matches("stuck=0").count(), 2);

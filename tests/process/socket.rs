@@ -1,4 +1,5 @@
-//! A `stats socket` and clients that mean no good: whatever they send, each gets an answer or an end, and nobody else notices.
+//! Malformed input on a `stats socket`: every client gets a response or is disconnected, and other
+//! traffic is unaffected.
 
 use crate::process::program::{LIMIT, Place, Running, is_lb};
 use crate::process::reload::{body, command};
@@ -20,7 +21,7 @@ fn connect(place: &Place) -> UnixStream {
     socket
 }
 
-/// Numbers that look random and are the same each time.
+/// Returns a deterministic stream of pseudo-random bytes.
 fn noise(seed: u64) -> impl Iterator<Item = u8> {
     let mut state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     std::iter::repeat_with(move || {
@@ -31,7 +32,8 @@ fn noise(seed: u64) -> impl Iterator<Item = u8> {
     })
 }
 
-/// 200 inputs: nonsense, cut lines, long lines, bytes, commands amid them.
+/// Returns 200 inputs: invalid, truncated and oversized commands, and random bytes mixed with
+/// commands.
 fn inputs() -> Vec<Vec<u8>> {
     let mut inputs: Vec<Vec<u8>> = [
         "\n",
@@ -88,7 +90,7 @@ fn inputs() -> Vec<Vec<u8>> {
     .into_iter()
     .map(|text| text.as_bytes().to_vec())
     .collect();
-    // Too long: a line, a payload, many commands, many words.
+    // Oversized inputs: a long line, a long payload, many commands and many arguments.
     inputs.push([&b"show "[..], &vec![b'x'; 100_000], b"\n"].concat());
     inputs.push(vec![b'y'; 70_000]);
     inputs.push([&b"add map x <<\n"[..], &b"key value\n".repeat(10_000)].concat());
@@ -98,7 +100,7 @@ fn inputs() -> Vec<Vec<u8>> {
     while inputs.len() < 200 {
         let seed = inputs.len() as u64;
         let mut bytes: Vec<u8> = noise(seed).take(1 + 37 * inputs.len()).collect();
-        // Some have commands amid the noise, some end in none.
+        // Mix valid commands and line endings into some of the random inputs.
         match seed % 4 {
             0 => bytes.extend_from_slice(b"\nshow version\n"),
             1 => bytes.push(b'\n'),
@@ -110,10 +112,11 @@ fn inputs() -> Vec<Vec<u8>> {
     inputs
 }
 
-/// Sends in pieces, closes that side, and reads to the end; false: no end came.
+/// Sends `bytes` in pieces, shuts down the write side and reads the response. Returns whether the
+/// connection was closed.
 fn say(mut socket: UnixStream, bytes: &[u8], piece: usize) -> bool {
     for part in bytes.chunks(piece) {
-        // It may have had enough.
+        // The proxy may have closed the connection already.
         if socket.write_all(part).is_err() {
             break;
         }
@@ -126,7 +129,7 @@ fn say(mut socket: UnixStream, bytes: &[u8], piece: usize) -> bool {
     }
 }
 
-/// What is shown once it does not change any more.
+/// Polls `show` until its line count is stable and returns its output.
 fn settled(show: &impl Fn() -> String) -> String {
     let mut last = show();
     for _ in 0..50 {
@@ -145,7 +148,7 @@ fn bad_input_is_answered_or_ended_and_nothing_else() {
     let place = Place::new();
     let running = start(&place, "");
     let open = || command(&place.path("cli"), "show fd");
-    // What is opened when it is first needed is there after this.
+    // Warm up, so that lazily opened file descriptors are part of the baseline.
     for input in inputs() {
         say(connect(&place), &input, 1000);
     }
@@ -158,7 +161,7 @@ fn bad_input_is_answered_or_ended_and_nothing_else() {
             String::from_utf8_lossy(&input[..input.len().min(80)])
         );
     }
-    // All at once, byte by byte in turn.
+    // Interleave many connections, one byte at a time.
     let inputs = inputs();
     let mut open_ones: Vec<_> = inputs.iter().step_by(5).map(|input| (connect(&place), input)).collect();
     for at in 0..200 {
@@ -186,14 +189,14 @@ fn clients_that_say_nothing_are_ended() {
     let place = Place::new();
     let _running = start(&place, " stats timeout 1s\n");
     let silent: Vec<_> = (0..100).map(|_| connect(&place)).collect();
-    // Those who speak are served meanwhile.
+    // Active clients are still served.
     assert!(command(&place.path("cli"), "show info").contains("\nPid: "));
     for mut socket in silent {
         let mut answer = Vec::new();
         let ended = socket.read_to_end(&mut answer);
         assert!(ended.is_ok() && answer.is_empty(), "{ended:?} {answer:?}");
     }
-    // One that says the beginning of a line is no better.
+    // A client that sends only part of a line also times out.
     let mut socket = connect(&place);
     socket.write_all(b"show in").unwrap();
     let mut answer = Vec::new();

@@ -1,4 +1,4 @@
-//! Counters that a process leaves in a file for the next one.
+//! Counters passed to the next process through `stats-file`.
 
 use crate::process::program::{LIMIT, Place, needs_lb};
 use crate::process::reload::{body, command};
@@ -40,7 +40,8 @@ fn the_next_process_goes_on_counting() {
     std::fs::write(&file, &dump).unwrap();
     running.end_by(Signal::SIGTERM);
 
-    // Under another name: the guid counts. At a reload what runs counts, not the file.
+    // The frontend is renamed, since counters are matched by GUID. On reload, the live counters
+    // take precedence over the file.
     place.write("lb.cfg", &config("web", &format!(" stats-file {}\n", file.display())));
     let running = place.start(["-db", "-f", "lb.cfg"]);
     assert_eq!(answers("web"), Some(3));

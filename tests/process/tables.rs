@@ -1,4 +1,4 @@
-//! Stick tables outlive reloads, and go from process to process.
+//! Stick table entries survive reloads and are transferred to a new process.
 
 use crate::process::program::{End, LIMIT, Place};
 use crate::process::reload::{DEFAULTS, change_to, cli, start_master};
@@ -35,7 +35,7 @@ fn entries_outlive_reloads() {
     assert_eq!(entry(&place, "a"), "gpt0=0 gpc0=7");
 }
 
-/// A process that takes over is told by the one before it, which ends then.
+/// The old process sends its entries to the new one through the local peer before it exits.
 #[test]
 fn a_successor_learns_what_tables_hold() {
     let place = Place::new();

@@ -1,4 +1,4 @@
-//! `nbthread`, `cpu-map`: threads and their sockets.
+//! `nbthread` and `cpu-map`: threads, their listening sockets and their CPU affinity.
 
 use crate::process::program::{LIMIT, Place, Running};
 use lb_harness::eventually;
@@ -10,7 +10,7 @@ fn start(place: &Place, global: &str) -> Running {
     place.start(["-f", config.to_str().unwrap()])
 }
 
-/// Status fields of each thread.
+/// Returns the `/proc` status fields of each thread.
 fn tasks(pid: i32) -> Vec<BTreeMap<String, String>> {
     let tasks = fs::read_dir(format!("/proc/{pid}/task")).unwrap().flatten();
     tasks
@@ -18,7 +18,7 @@ fn tasks(pid: i32) -> Vec<BTreeMap<String, String>> {
         .collect()
 }
 
-/// Inodes of the process's sockets that listen on the place's address.
+/// Returns the inodes of the process's sockets that listen on the test's frontend address.
 fn listeners(place: &Place, pid: i32) -> BTreeSet<u64> {
     let std::net::IpAddr::V4(ip) = place.front.ip() else { panic!("an IPv4 address") };
     let local = format!("{:08X}:{:04X}", u32::from_ne_bytes(ip.octets()), place.front.port());
@@ -40,7 +40,7 @@ fn listeners(place: &Place, pid: i32) -> BTreeSet<u64> {
 #[test]
 fn each_thread_has_a_socket_of_its_own() {
     if !crate::process::program::needs_lb() {
-        return; // haproxy has one per thread group
+        return; // HAProxy has one socket per thread group.
     }
     for count in [1, 2, 8] {
         let place = Place::new();

@@ -1,4 +1,4 @@
-//! Listening sockets that go from one process to the next under load, from and to lb and haproxy: what clients see.
+//! Socket handover between lb and HAProxy processes under load, as observed by clients.
 
 use crate::reloads::load::{Load, Outcome, Pace};
 use crate::reloads::site::PATIENCE;
@@ -8,12 +8,12 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Addresses that processes take from each other.
+/// The addresses and settings shared by the old and new process.
 struct Stage {
     folder: TempDir,
     front: SocketAddr,
     server: SocketAddr,
-    /// `option idle-close-on-response`.
+    /// Whether to enable `option idle-close-on-response`.
     patient: bool,
 }
 
@@ -35,7 +35,7 @@ impl Stage {
         Launch::new(program).config(&text).listening_on(self.front)
     }
 
-    /// Starts a process that takes the sockets of `old`, which has to end by itself.
+    /// Starts a process that takes over the sockets of `old`, and asserts that `old` exits.
     fn succeed(&self, program: &Path, mut old: Proxy, master: bool) -> Proxy {
         let launch = self.launch(program).arg("-x").arg(self.cli()).arg("-sf").arg(old.pid().to_string());
         let new = if master { launch.arg("-W") } else { launch }.start().unwrap();
@@ -45,7 +45,8 @@ impl Stage {
     }
 }
 
-/// Who hands over to whom, so often, under such a load; what clients saw.
+/// Hands over from the first binary to the second, `rounds` times at `rate` requests per second.
+/// Returns the clients' results.
 fn hand_over(programs: [&Path; 2], rounds: usize, rate: usize, patient: bool, master: bool) -> Outcome {
     let mut all = Outcome::default();
     for _ in 0..rounds {
@@ -68,7 +69,7 @@ fn hand_over(programs: [&Path; 2], rounds: usize, rate: usize, patient: bool, ma
     all
 }
 
-/// Each way, with the option and without.
+/// Tests each pair of binaries with and without `option idle-close-on-response`.
 fn judge(rounds: usize, rate: usize) {
     let lb = PathBuf::from(crate::lb());
     let Some(haproxy) = debian::HAPROXY.require() else { return };
@@ -91,7 +92,8 @@ fn judge(rounds: usize, rate: usize) {
             outcome.answers.len(),
             races(&outcome)
         );
-        // Where haproxy is the one that closes, its races are no one else's.
+        // When the old process is HAProxy, lb is not responsible for races with its closing of idle
+        // connections.
         if programs[0] == lb {
             assert!(
                 races(&outcome) <= theirs,

@@ -1,5 +1,6 @@
-//! Clients at a steady pace: some keep their connections, some make one for each request. Each request has its time at which it is due, so
-//! that a pause of the proxy counts for all that came due in it.
+//! Constant-rate clients, on keep-alive connections or one connection per request. Latency is
+//! measured from each request's scheduled time, so a stall counts against every request that was
+//! due during it.
 
 use std::fmt;
 use std::io::{self, Read, Write};
@@ -10,33 +11,33 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// No answer takes longer.
+/// Connect and response timeout.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// What clients do.
+/// Target, concurrency and rate of the load.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Pace {
-    /// Where they ask.
+    /// Address that the clients connect to.
     pub(crate) to: SocketAddr,
-    /// Clients on connections that stay.
+    /// Number of keep-alive clients.
     pub(crate) keeping: usize,
-    /// Clients that make a connection for each request.
+    /// Number of clients that open a new connection per request.
     pub(crate) closing: usize,
-    /// Requests per second, of all together.
+    /// Total requests per second.
     pub(crate) rate: usize,
 }
 
-/// One answer: when it was due, and how long after that it was there.
+/// A successful request: its scheduled time and its latency from that time.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Answer {
     pub(crate) due: Instant,
     pub(crate) after: Duration,
 }
 
-/// What went wrong, and on what connection.
+/// A failed request.
 #[derive(Clone)]
 pub(crate) struct Failure {
-    /// Answers came on this connection before; else it was new.
+    /// Whether the request used an existing keep-alive connection rather than a new one.
     pub(crate) kept: bool,
     pub(crate) what: String,
 }
@@ -47,7 +48,7 @@ impl fmt::Debug for Failure {
     }
 }
 
-/// What came of it.
+/// Successful and failed requests of a load run.
 #[derive(Debug, Default)]
 pub(crate) struct Outcome {
     pub(crate) answers: Vec<Answer>,
@@ -55,7 +56,7 @@ pub(crate) struct Outcome {
 }
 
 impl Outcome {
-    /// The time within which 99 of 100 answers came, of those that were due in these spans.
+    /// Returns the 99th percentile latency of the requests whose scheduled time satisfies `within`.
     pub(crate) fn p99(&self, within: impl Fn(Instant) -> bool) -> Duration {
         let mut times: Vec<_> =
             self.answers.iter().filter(|answer| within(answer.due)).map(|answer| answer.after).collect();
@@ -65,7 +66,7 @@ impl Outcome {
     }
 }
 
-/// Clients that run.
+/// Handle to the running clients.
 pub(crate) struct Load {
     stop: DropGuard,
     done: Arc<AtomicUsize>,
@@ -95,12 +96,12 @@ impl Load {
         load
     }
 
-    /// Answers so far.
+    /// Returns the number of responses received so far.
     pub(crate) fn answered(&self) -> usize {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Ends them.
+    /// Stops the clients and returns their results.
     pub(crate) fn finish(self) -> Outcome {
         drop(self.stop);
         for client in self.clients {
@@ -139,7 +140,7 @@ fn client(
     outcome
 }
 
-/// One request; the connection, if it may be used again.
+/// Sends one request and returns the connection if it can be reused.
 fn request(kept: Option<TcpStream>, to: SocketAddr, keeps: bool) -> io::Result<Option<TcpStream>> {
     let mut stream = match kept {
         Some(stream) => stream,

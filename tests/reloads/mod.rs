@@ -1,6 +1,7 @@
-//! Reloads and handovers under a steady load: what clients see, what they cost, and what they leave behind.
+//! Reloads and handovers under steady load: failed requests, latency and resource leaks.
 //!
-//! The plain run takes a small dose; `just reloads` the whole, with 5,000 requests per second, and prints its measurements.
+//! The default run is small; `just reloads` runs the full size at 5,000 requests per second and
+//! prints its measurements.
 
 mod handover;
 mod load;
@@ -11,45 +12,47 @@ use site::{Footprint, Site};
 use std::ops::RangeInclusive;
 use std::time::{Duration, Instant};
 
-/// How a run of reloads is dosed.
+/// Parameters of one reload test run.
 struct Dose {
     rate: usize,
     reloads: usize,
-    /// Backends beside the one that answers.
+    /// Number of backends in addition to the one that serves requests.
     backends: usize,
-    /// Memory is measured.
+    /// Whether to configure the process for measuring its memory.
     frugal: bool,
-    /// Between two reloads.
+    /// Pause between reloads.
     pause: Duration,
-    /// Before and after all reloads: the load without any.
+    /// Duration of the load before the first and after the last reload.
     steady: Duration,
 }
 
-/// What came of it.
+/// Results of one reload test run.
 struct Measured {
-    /// 99 of 100 answers came within, without reloads ...
+    /// 99th percentile latency outside the reload phase.
     steady: Duration,
-    /// ... and of those that were due while one went on.
+    /// 99th percentile latency of requests that were due during a reload.
     during: Duration,
-    /// After so many reloads each.
+    /// Resource usage, paired with the number of reloads done so far.
     footprints: Vec<(usize, Footprint)>,
 }
 
 impl Measured {
-    /// The most that was resident after some of the reloads: where freed pieces lie changes it by a tenth from one to the next.
+    /// Returns the peak resident memory over a range of reloads. Fragmentation makes single samples
+    /// vary by about 10%.
     fn memory(&self, reloads: RangeInclusive<usize>) -> u64 {
         let within = self.footprints.iter().filter(|(number, _)| reloads.contains(number));
         within.map(|(_, footprint)| footprint.memory).max().unwrap()
     }
 
-    /// Descriptors that no client or server has, after ten reloads and after the last.
+    /// Returns the number of descriptors other than client and server connections, after ten
+    /// reloads and after the last.
     fn sockets(&self) -> (usize, usize) {
         let early = self.footprints.iter().find(|(number, _)| *number >= 10).unwrap();
         (early.1.sockets, self.footprints.last().unwrap().1.sockets)
     }
 }
 
-/// Reloads while clients ask; not one request fails, and no process is left.
+/// Reloads repeatedly under load and asserts that no request fails and no process is leaked.
 fn reload_under_load(dose: &Dose) -> Measured {
     let site = Site::start(dose.backends, dose.frugal);
     let before = site.processes();
@@ -64,7 +67,8 @@ fn reload_under_load(dose: &Dose) -> Measured {
         site.reload();
         spans.push((from, Instant::now()));
         std::thread::sleep(dose.pause);
-        // To take it waits for former configurations to go, of which there are several between two.
+        // Sample every third reload only, because sampling waits for the old configurations to be
+        // freed.
         if number % 3 == 0 || number == dose.reloads {
             footprints.push((number, site.footprint()));
         }

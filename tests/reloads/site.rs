@@ -1,4 +1,4 @@
-//! What is reloaded: lb with a monitor, and a server behind it.
+//! The system under test for reloads: lb in master-worker mode with one backend server.
 
 use lb_harness::{Answering, Launch, Proxy, eventually, loopback};
 use std::fs;
@@ -8,15 +8,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// Nothing takes longer.
+/// Timeout for every wait.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
-/// What the worker takes of the system.
+/// Resource usage of the worker process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Footprint {
     /// Anonymous memory, in kilobytes.
     pub(crate) memory: u64,
-    /// Open descriptors that are no clients' and no servers'.
+    /// Open descriptors other than client and server connections.
     pub(crate) sockets: usize,
 }
 
@@ -30,7 +30,8 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// `frugal`: what is freed goes back at once, so that what is resident is what is allocated, and how it is scattered.
+    /// Starts lb. With `frugal`, the allocator purges freed memory immediately, so that resident
+    /// memory reflects only live allocations and fragmentation.
     pub(crate) fn start(backends: usize, frugal: bool) -> Self {
         let folder = tempfile::Builder::new().prefix("lbr").tempdir().unwrap();
         let (front, more) = (loopback::free_port().unwrap(), loopback::free_port().unwrap());
@@ -58,7 +59,7 @@ impl Site {
         self.folder.path().join(name)
     }
 
-    /// Writes another configuration: servers, binds, rules and maps change by its number.
+    /// Writes configuration version `number`, which varies servers, binds, rules and maps.
     pub(crate) fn write(&self, number: usize) {
         fs::write(self.path("map"), format!("a {number}\nb 2\n")).unwrap();
         let text = text(self.folder.path(), self.front, self.more, self.server, self.backends, number);
@@ -70,14 +71,14 @@ impl Site {
         assert!(answer.starts_with("Success=1\n"), "{answer}");
     }
 
-    /// The worker's process.
+    /// Returns the worker's PID.
     fn worker(&self) -> Option<u32> {
         let info =
             UnixStream::connect(self.path("cli")).ok().map(|_| command(&self.path("cli"), "show info"))?;
         info.lines().find_map(|line| line.strip_prefix("Pid: ")?.parse().ok())
     }
 
-    /// The proxy and its children.
+    /// Returns the PIDs of the monitor and its children.
     pub(crate) fn processes(&self) -> Vec<u32> {
         let own = self.proxy.pid();
         let children = fs::read_to_string(format!("/proc/{own}/task/{own}/children")).unwrap_or_default();
@@ -85,7 +86,7 @@ impl Site {
         std::iter::once(own).chain(children).collect()
     }
 
-    /// Once plans that are not used any more are gone.
+    /// Waits until old plans have been freed, then measures the worker's resource usage.
     pub(crate) fn footprint(&self) -> Footprint {
         let gone = || command(&self.path("cli"), "show dev").contains("\nConfigurations in use: 1\n");
         assert!(eventually(PATIENCE, gone), "a configuration is still in use");
@@ -127,7 +128,7 @@ fn text(
     text
 }
 
-/// What a socket answers to a command.
+/// Sends a command to a runtime API socket and returns the response.
 pub(crate) fn command(socket: &Path, command: &str) -> String {
     lb_harness::command(socket, command, PATIENCE).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Reloads while clients ask: not one request fails.
+//! Reloads under load, during which no request may fail.
 
 use super::{DEFAULTS, ask, cli, connect, reload, start_master};
 use crate::process::program::{Place, children, needs_lb};
@@ -10,7 +10,8 @@ use tokio_util::sync::CancellationToken;
 
 const RELOADS: usize = 150;
 
-/// Clients, some on connections that stay and some on new ones, while reloads go through these configurations.
+/// Reloads through the configurations in `texts` while clients send requests on both keep-alive and
+/// new connections.
 fn under_load(place: &Place, texts: &[String]) {
     let front = place.front;
     let running = start_master(place, &texts[0]);
@@ -30,7 +31,8 @@ fn under_load(place: &Place, texts: &[String]) {
                 Err(error) => failures.push(error.to_string()),
             }
             asked.fetch_add(1, Ordering::Relaxed);
-            // A reload yields the CPU to traffic, so clients that never pause would hold it up for minutes.
+            // A reload yields the CPU to traffic, so clients that never pause would delay it for
+            // minutes.
             std::thread::sleep(std::time::Duration::from_millis(1));
         }
         failures
@@ -60,7 +62,7 @@ fn under_load(place: &Place, texts: &[String]) {
     assert!(eventually(crate::process::program::LIMIT, || connections() == Some(0)), "{:?}", connections());
 }
 
-/// Servers, backends, binds and kinds of sections that come, change and go.
+/// Returns configurations that add, change and remove servers, backends, binds and section types.
 fn texts(place: &Place, mode: &str, check: &str, [one, two]: [SocketAddr; 2]) -> Vec<String> {
     let (front, more) = (place.front, loopback::free_port().unwrap());
     let head = format!(
@@ -85,7 +87,8 @@ fn texts(place: &Place, mode: &str, check: &str, [one, two]: [SocketAddr; 2]) ->
     .collect()
 }
 
-/// As often as reloads come. A busy machine lets checks in a row miss their 10 ms, which is no reason to call a server down.
+/// Checks about as frequent as the reloads. `fall` is high because a busy machine can miss the 10
+/// ms timeout several times in a row.
 const CHECK: &str = " check inter 10ms fall 100";
 
 fn no_request_fails(mode: &str, check: &str) {

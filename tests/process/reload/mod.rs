@@ -1,4 +1,5 @@
-//! Reloads: SIGUSR2 and `reload` on the master socket, under load and with wrong files.
+//! Reloads by SIGUSR2 and by `reload` on the master socket, under load and with invalid
+//! configurations.
 
 mod load;
 mod refused;
@@ -15,7 +16,7 @@ use std::path::Path;
 pub(crate) const DEFAULTS: &str =
     "defaults\n mode http\n timeout client 10s\n timeout connect 5s\n timeout server 10s\n";
 
-/// One request on a connection that stays; its body.
+/// Sends a request on a keep-alive connection and returns the response body.
 fn ask(stream: &mut TcpStream, path: &str) -> std::io::Result<String> {
     stream.write_all(format!("GET {path} HTTP/1.1\r\nhost: a\r\n\r\n").as_bytes())?;
     let mut bytes = Vec::new();
@@ -47,7 +48,7 @@ pub(crate) fn body(to: SocketAddr) -> Option<String> {
     ask(&mut connect(to).ok()?, "/").ok()
 }
 
-/// A configuration that answers with this text.
+/// Returns a configuration that responds with `text`.
 fn says(place: &Place, text: &str) -> String {
     format!(
         "{DEFAULTS}frontend f\n bind {}\n http-request return status 200 content-type text/plain string {text}\n",
@@ -55,22 +56,22 @@ fn says(place: &Place, text: &str) -> String {
     )
 }
 
-/// What a socket answers to a command.
+/// Sends a command to a runtime API socket and returns the response.
 pub(crate) fn command(socket: &Path, command: &str) -> String {
     lb_harness::command(socket, command, LIMIT).unwrap()
 }
 
-/// `reload` on the master socket.
+/// Sends `reload` to the master socket and returns the response.
 fn reload(place: &Place) -> String {
     command(&place.path("master.sock"), "reload")
 }
 
-/// A command of the runtime API.
+/// Sends a command to the worker's runtime API and returns the response.
 pub(crate) fn cli(place: &Place, text: &str) -> String {
     command(&place.path("cli"), text)
 }
 
-/// Reloads with this text, which has to succeed.
+/// Reloads with the configuration `text` and asserts success.
 pub(crate) fn change_to(place: &Place, text: &str) {
     place.write("lb.cfg", text);
     let answer = reload(place);
@@ -96,13 +97,13 @@ fn one_process_takes_a_good_file_and_refuses_a_wrong_one() {
     place.write("lb.cfg", &says(&place, "two"));
     running.signal(Signal::SIGUSR2);
     assert!(eventually(LIMIT, || body(place.front).as_deref() == Some("two")));
-    // The connection that was there goes on, on the new plan.
+    // The existing connection stays open and uses the new configuration.
     assert_eq!(ask(&mut kept, "/").unwrap(), "two");
     place.write("lb.cfg", &format!("{} nonsense\n", says(&place, "three")));
     running.signal(Signal::SIGUSR2);
     running.says("Loading failure!", 1);
     assert_eq!(body(place.front).as_deref(), Some("two"));
-    // An address that cannot be had.
+    // A reload fails if an address cannot be bound.
     let taken = std::net::TcpListener::bind(loopback::free_port().unwrap()).unwrap();
     let taken = taken.local_addr().unwrap();
     place.write("lb.cfg", &format!("{}frontend g\n bind {taken}\n", says(&place, "four")));
@@ -161,9 +162,9 @@ fn addresses_come_and_go() {
     place.write("lb.cfg", &says(&place, "three"));
     assert!(reload(&place).starts_with("Success=1"));
     assert!(eventually(LIMIT, || TcpStream::connect(more).is_err()), "it is still there");
-    // Its idle connection ends by itself.
+    // The removed listener's idle connection is closed.
     assert_eq!(idle.read(&mut [0; 16]).unwrap(), 0);
-    // And it can come back.
+    // The listener can be added again.
     place.write("lb.cfg", &with);
     assert!(reload(&place).starts_with("Success=1"));
     assert_eq!(body(more).as_deref(), Some("more"));

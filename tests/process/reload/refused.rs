@@ -1,4 +1,5 @@
-//! Reloads that fail at each of their steps: what runs stays as it is, with all that commands made of it.
+//! Reloads that fail at each stage must leave the running state unchanged, including runtime API
+//! changes.
 
 use super::{DEFAULTS, body, change_to, cli, reload, start_master};
 use crate::process::program::{LIMIT, Place, needs_lb, open_files};
@@ -9,7 +10,7 @@ use std::net::TcpListener;
 use std::path::PathBuf;
 use std::process::Command;
 
-/// All that the runtime API tells of a state that a reload could spoil.
+/// Returns the runtime API output for all state that a failed reload could corrupt.
 fn state(place: &Place) -> Vec<String> {
     let commands = [
         "show servers state",
@@ -19,7 +20,7 @@ fn state(place: &Place) -> Vec<String> {
         "show backend",
         "get weight b/s",
     ];
-    // Whether a check is being made, and the time since the last change, differ by themselves.
+    // Ignore the check state and the time since the last change, which vary on their own.
     let steady = |line: &str| {
         let mut fields: Vec<&str> = line.split(' ').collect();
         if fields.len() > 20 {
@@ -61,11 +62,11 @@ fn a_failure_at_any_step_changes_nothing() {
     ] {
         assert_eq!(cli(&place, &command).trim(), "", "{command}");
     }
-    // The first check changes the server's state.
+    // Wait for the first check, which changes the server's state.
     assert!(lb_harness::eventually(std::time::Duration::from_secs(20), || cli(&place, "show stat")
         .contains(",L7OK,")));
     let before = state(&place);
-    // What would change, if any of these were taken.
+    // Changes that would show up in the state if a failed reload were partly applied.
     let changed =
         text.replace("weight 9", "weight 8").replace("int(1)", "int(2)").replace("track b/s", "disabled");
     let taken = TcpListener::bind(loopback::free_port().unwrap()).unwrap();
@@ -105,14 +106,14 @@ fn a_failure_at_any_step_changes_nothing() {
         assert_eq!(body(place.front).as_deref(), Some("ok"), "{step}");
     }
     assert_eq!(running.worker(), worker);
-    // The worker looks after its servers as before.
+    // The worker is still running health checks.
     let checks = server.accepted();
     assert!(eventually(LIMIT, || server.accepted() > checks + 3));
     change_to(&place, &changed);
     assert_eq!(cli(&place, "get weight b/s").trim(), "8 (initial 8)");
 }
 
-/// Sets a limit of a running process (prlimit(1)).
+/// Sets a resource limit of a running process with prlimit(1).
 fn limit(pid: i32, name: &str, to: &str) {
     let done = Command::new("prlimit").args(["--pid", &pid.to_string(), &format!("--{name}={to}")]).status();
     assert!(done.unwrap().success(), "prlimit");
@@ -130,12 +131,13 @@ fn without_descriptors_nothing_changes() {
     let worker = running.worker().unwrap();
     let more: String = (0..4).map(|_| format!(" bind {}\n", loopback::free_port().unwrap())).collect();
     let changed = format!("{head}{}", super::says(&place, "two")) + &more;
-    // The process that binds, and the one that gets the sockets.
+    // Exhaust descriptors first in the monitor, which binds the sockets, then in the worker, which
+    // receives them.
     for pid in [running.pid(), worker] {
         let before = state(&place);
         let (soft, hard) = open_files(pid).unwrap();
         let open = fs::read_dir(format!("/proc/{pid}/fd")).unwrap().count();
-        // One is left for those who ask, and one for the file.
+        // Leave one descriptor for the command connection and one for the configuration file.
         limit(pid, "nofile", &format!("{}:{hard}", open + 2));
         place.write("lb.cfg", &changed);
         let answer = reload(&place);
@@ -149,7 +151,7 @@ fn without_descriptors_nothing_changes() {
     assert_eq!(body(place.front).as_deref(), Some("two"));
 }
 
-/// A running process that can make no thread.
+/// Prevents a running process from creating threads until dropped.
 struct Crowded {
     process: i32,
     all: PathBuf,
@@ -157,7 +159,8 @@ struct Crowded {
 }
 
 impl Crowded {
-    /// None where the system lets nobody limit it (cgroups(7), `pids`).
+    /// Moves the process into a cgroup with a `pids` limit (see cgroups(7)). Returns `None` if that
+    /// is not permitted.
     fn new(process: i32) -> Option<Self> {
         let all = ["/sys/fs/cgroup/pids", "/sys/fs/cgroup"].map(PathBuf::from);
         let all = all.into_iter().find(|folder| folder.join("cgroup.procs").exists())?;
@@ -165,7 +168,7 @@ impl Crowded {
         fs::create_dir(&own).ok()?;
         let crowded = Self { process, all, own };
         fs::write(crowded.own.join("cgroup.procs"), process.to_string()).ok()?;
-        // What is over the limit stays.
+        // Existing threads are unaffected by a limit below their number.
         fs::write(crowded.own.join("pids.max"), "1").ok()?;
         Some(crowded)
     }
@@ -189,14 +192,15 @@ fn a_reload_needs_no_thread_more() {
     let config = place.write("lb.cfg", &says("one"));
     let running = place.start(["-f", config.to_str().unwrap()]);
     assert_eq!(body(place.front).as_deref(), Some("one"));
-    // The last thread that is made at the start.
+    // Wait for `lb-drain`, the last thread created at startup.
     let tasks = || fs::read_dir(format!("/proc/{}/task", running.pid())).unwrap().flatten();
     let name = |task: fs::DirEntry| fs::read_to_string(task.path().join("comm")).unwrap_or_default();
     assert!(eventually(LIMIT, || tasks().any(|task| name(task) == "lb-drain\n")));
     let Some(_crowded) = Crowded::new(running.pid()) else {
         return lb_harness::skip::because("cannot create a cgroup that limits threads");
     };
-    // What would be read and compiled on a thread of its own is done on the one that there is; what checks is there already.
+    // The configuration is compiled on an existing thread if no new one can be created. The health
+    // check thread already exists.
     let checked = format!(
         "backend b\n option tcp-check\n tcp-check send x\n server s {} check inter 20ms\n",
         server.address()

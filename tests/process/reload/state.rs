@@ -1,18 +1,19 @@
-//! What servers, checks, lists and connections are after a reload.
+//! State of servers, checks, maps and connections after a reload.
 
 use super::{DEFAULTS, ask, body, change_to, cli, connect, start_master};
 use crate::process::program::{LIMIT, Place, needs_lb};
 use lb_harness::{Answering, eventually, loopback};
 use std::io::Read;
 
-/// Checks that the server sees: a connection that is all the check is reset before it is one.
+/// Makes checks send data so that the server can count them. A connect-only check is reset before
+/// it is accepted.
 const SEEN: &str = " option tcp-check\n tcp-check send x\n";
 
 fn global(place: &Place) -> String {
     format!("global\n stats socket {} level admin\n", place.path("cli").display())
 }
 
-/// Operational state and weight of a server.
+/// Returns a server's operational state and weight.
 fn server(place: &Place, name: &str) -> (String, String) {
     let answer = cli(place, "show servers state");
     let line = answer.lines().map(|line| line.split(' ').collect::<Vec<_>>());
@@ -40,7 +41,7 @@ fn health_and_weight_outlive_reloads() {
     for round in 0..5 {
         let more = format!(" server u{round} 127.0.0.1:1\n");
         change_to(&place, &text(&more));
-        // At once: no server comes up only since there was a reload.
+        // Check immediately: a reload must not bring a server up, even briefly.
         assert_eq!(server(&place, "s").0, "0");
         assert_eq!(server(&place, "t").1, "7");
         assert_eq!(server(&place, &format!("u{round}")).0, "2");
@@ -71,13 +72,14 @@ fn a_state_file_is_for_servers_that_are_new() {
     place.write("states", &format!("1\n{}{}", line("s", 6), line("t", 7)));
     change_to(&place, &text(" server t 127.0.0.1:1\n"));
     assert_eq!((server(&place, "s").1, server(&place, "t").1), ("5".to_owned(), "7".to_owned()));
-    // A file that is gone is no reason to refuse.
+    // A missing state file does not fail the reload.
     std::fs::remove_file(&file).unwrap();
     change_to(&place, &text(" server t 127.0.0.1:1\n server u 127.0.0.1:1\n"));
     assert_eq!((server(&place, "t").1, server(&place, "u").1), ("7".to_owned(), "1".to_owned()));
 }
 
-/// Counts the checks of `backend` while `clock`, which has the same interval, gets twenty.
+/// Counts the checks that `backend` receives while `clock`, which has the same interval, receives
+/// twenty.
 fn checks_beside(backend: &Answering, clock: &Answering) -> usize {
     let (before, end) = (backend.accepted(), clock.accepted() + 20);
     assert!(eventually(LIMIT, || clock.accepted() >= end));
@@ -112,7 +114,7 @@ fn nothing_is_checked_twice_and_what_is_gone_no_more() {
     let checks = checks_beside(&stays, &clock);
     assert!((1..=30).contains(&checks), "{checks} checks beside 20 of a new server");
     assert_eq!(checks_beside(&goes, &clock), 0, "a server that is gone is checked no more");
-    // It is again when it comes back.
+    // A server that is added back is checked again.
     change_to(&place, &with);
     let before = goes.accepted();
     assert!(eventually(LIMIT, || goes.accepted() > before));
@@ -190,7 +192,7 @@ fn hard_stop_after_ends_what_the_old_plan_left() {
     change_to(&place, &text(" hard-stop-after 300ms\n", 3));
     let mut newer = connect(place.front).unwrap();
     assert_eq!(ask(&mut newer, "/").unwrap(), "ok");
-    // Both ways of an end will do.
+    // Either a clean close or a reset is acceptable.
     assert!(matches!(kept.read(&mut [0; 16]), Ok(0) | Err(_)));
     assert_eq!(ask(&mut newer, "/").unwrap(), "ok", "those of the new plan stay");
     place.write("lb.cfg", &text("", 4));
@@ -219,7 +221,7 @@ fn servers_that_commands_add_are_checked_and_carry_traffic() {
     assert_eq!(cli(&place, "disable server l/n").trim(), "");
     assert!(eventually(LIMIT, || cli(&place, "del server l/n").trim() == "Server deleted."));
     assert_ne!(body(place.front).as_deref(), Some("ok"));
-    // A frontend that is paused refuses, and accepts again.
+    // A disabled frontend refuses connections until it is enabled again.
     assert_eq!(cli(&place, "disable frontend l").trim(), "");
     assert!(eventually(LIMIT, || connect(place.front).is_err()));
     assert_eq!(cli(&place, "enable frontend l").trim(), "");
