@@ -1,31 +1,31 @@
-//! Messages that came on a connection, in a form without meaningless differences: chunks are
-//! joined, since how a body is cut is a matter of when its bytes came.
+//! Parses received messages into a normalised form. Chunks are joined, because their boundaries
+//! depend on timing.
 
 use lb_harness::{escape, framing};
 
-/// Where the body of a message ends.
+/// Framing of a message body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
     None,
     Length(usize),
     Chunked,
     Close,
-    /// Bytes that are no HTTP.
+    /// Non-HTTP data after an upgrade or CONNECT.
     Tunnel,
 }
 
-/// The first message of the bytes.
+/// An HTTP message parsed from the start of a buffer.
 #[derive(Clone, Debug)]
 pub(crate) struct Message {
     pub(crate) head: String,
     pub(crate) frame: Frame,
-    /// Head and body, to be compared.
+    /// Normalised head and body, for comparison.
     pub(crate) text: String,
     pub(crate) length: usize,
 }
 
 impl Message {
-    /// A request, when it is complete.
+    /// Parses a request. Returns `None` if it is incomplete.
     pub(crate) fn request(bytes: &[u8]) -> Option<Self> {
         Self::new(bytes, |head| match framed(head) {
             Frame::Close => Frame::None,
@@ -33,8 +33,8 @@ impl Message {
         })
     }
 
-    /// An answer to a request of this method, when it is complete, or nothing more than the end of the connection can
-    /// complete it.
+    /// Parses a response to a `method` request. Returns `None` if it is incomplete; a
+    /// close-delimited body counts as complete.
     pub(crate) fn answer(bytes: &[u8], method: &str) -> Option<Self> {
         Self::new(bytes, |head| match (status(head), method) {
             (101, _) | (200..=299, "CONNECT") => Frame::Tunnel,
@@ -58,17 +58,17 @@ impl Message {
         Some(Self { head, frame, text: text.trim_end().to_owned(), length: at + length })
     }
 
-    /// The first value of a header, whose name is given in small letters.
+    /// Returns the first value of the header `name`, which is given in lower case.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         header(&self.head, name)
     }
 
-    /// Whether another message follows, the one that counts.
+    /// Returns whether this is an interim (1xx) response that precedes the final one.
     pub(crate) fn is_interim(&self) -> bool {
         matches!(status(&self.head), 100 | 102..=199)
     }
 
-    /// The words of its first line.
+    /// Returns the space-separated fields of the start line.
     pub(crate) fn first_line(&self) -> Vec<&str> {
         self.head.lines().next().unwrap_or_default().split(' ').collect()
     }
@@ -91,7 +91,7 @@ fn framed(head: &str) -> Frame {
     header(head, "content-length").and_then(|value| value.parse().ok()).map_or(Frame::Close, Frame::Length)
 }
 
-/// The data of a chunked body in one piece, its trailers, and how long all this was.
+/// Decodes a chunked body. Returns its joined data and trailers as text, and its encoded length.
 fn chunks(bytes: &[u8]) -> Option<(String, usize)> {
     let length = framing::chunked_len(bytes)?;
     let (mut rest, mut data) = (&bytes[..length], Vec::new());

@@ -1,9 +1,10 @@
-//! Conversations made up by chance: rules that meddle with what frames messages, and messages that are odd and legal.
+//! Generates random conversations: rules that modify message framing, and unusual but valid
+//! messages.
 
 use crate::conversations::message::{Answer, Body, Conversation, Exchange, Frame, Header, Request};
 use lb_harness::Chance;
 
-/// Headers that proxies act on, and two that they do not, with values that rules and messages give them.
+/// Header names and values for rules and messages. Proxies act on all but the last two.
 const HEADERS: [(&str, &[&str]); 13] = [
     ("Content-Length", &["0", "3", "5", "100"]),
     ("Transfer-Encoding", &["chunked", "gzip, chunked", "identity"]),
@@ -24,7 +25,7 @@ fn header(name: &str, value: &str) -> Header {
     (name.into(), value.into())
 }
 
-/// The lines of one proxy.
+/// Generates the options and rules of one proxy.
 pub(crate) fn rules(chance: &mut Chance) -> Vec<String> {
     let mut lines = Vec::new();
     for option in
@@ -81,7 +82,7 @@ fn rule(chance: &mut Chance) -> String {
 
 fn on_header(chance: &mut Chance) -> String {
     let (name, values) = if chance.once_in(4) { chance.of(&HEADERS) } else { chance.of(&HEADERS[..5]) };
-    // An empty word ends the line.
+    // An empty argument would end the configuration line.
     let value = Some(chance.of(values)).filter(|value| !value.is_empty()).unwrap_or("none");
     match chance.below(6) {
         0 => format!("add-header {name} \"{}\"", value.replace('"', "\\\"")),
@@ -91,7 +92,7 @@ fn on_header(chance: &mut Chance) -> String {
     }
 }
 
-/// A client's conversation under these rules.
+/// Generates one client's conversation with a proxy that uses `rules`.
 pub(crate) fn conversation(chance: &mut Chance, rules: &[String]) -> Conversation {
     let exchanges = (0..=chance.below(3)).map(|_| exchange(chance)).collect();
     Conversation { rules: rules.to_vec(), exchanges, pipelined: chance.once_in(2) }

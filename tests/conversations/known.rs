@@ -1,8 +1,8 @@
-//! Differences whose reason is known: `known.txt`.
+//! Known differences from HAProxy, listed in `known.txt`.
 
 use crate::conversations::message::Conversation;
 
-/// Each line that does not begin with `#` is one pattern; `known.txt` says how they are read.
+/// Patterns from `known.txt`, one per non-comment line. That file documents the syntax.
 pub(crate) struct Known(Vec<String>);
 
 impl Known {
@@ -13,7 +13,7 @@ impl Known {
         Self(patterns.map(str::to_owned).collect())
     }
 
-    /// The first pattern that fits this conversation.
+    /// Returns the first pattern that matches `conversation`.
     pub(crate) fn pattern(&self, conversation: &Conversation) -> Option<&str> {
         let text = conversation.to_string();
         let fits = |pattern: &&String| {
@@ -23,7 +23,7 @@ impl Known {
     }
 }
 
-/// Whether the line is the pattern, in which `*` stands for any text.
+/// Returns whether `line` matches `pattern`, in which `*` is a wildcard.
 fn matches(pattern: &str, line: &str) -> bool {
     let Some((start, rest)) = pattern.split_once('*') else { return pattern == line };
     let Some(line) = line.strip_prefix(start) else { return false };

@@ -1,35 +1,35 @@
-//! Requests and answers: as values, of which parts can be left out, and as bytes.
+//! Structured requests and responses that can be shrunk and serialised.
 
 use lb_harness::escape;
 use std::fmt::{self, Write as _};
 
-/// Name and value.
+/// Header name and value.
 pub(crate) type Header = (String, String);
 
-/// How a message says where its body ends.
+/// Framing of a message body.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Frame {
-    /// No body, and no header about one.
+    /// No body and no framing header.
     #[default]
     None,
-    /// Content-Length.
+    /// Delimited by `Content-Length`.
     Length,
     /// `Transfer-Encoding: chunked`.
     Chunked,
-    /// The end of the connection; answers only.
+    /// Delimited by closing the connection. Only valid for responses.
     Close,
 }
 
-/// The body behind a head.
+/// A message body and its framing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Body {
     pub(crate) frame: Frame,
-    /// In these pieces, each a chunk where there are any.
+    /// Body data in pieces. With chunked framing, each piece is one chunk.
     pub(crate) pieces: Vec<String>,
-    /// Behind the size of each chunk.
+    /// Chunk extension appended to each chunk size.
     pub(crate) extension: String,
     pub(crate) trailers: Vec<Header>,
-    /// The framing header's value in another spelling than the usual one; `#` is the length.
+    /// Non-canonical spelling of the framing header's value. `#` is replaced by the body length.
     pub(crate) spelling: Option<String>,
 }
 
@@ -38,7 +38,7 @@ impl Body {
         self.pieces.concat()
     }
 
-    /// The line that frames it.
+    /// Returns the body's framing header, if it has one.
     fn header(&self) -> Option<Header> {
         let (name, usual) = match self.frame {
             Frame::None | Frame::Close => return None,
@@ -62,7 +62,7 @@ impl Body {
     }
 }
 
-/// A client's request.
+/// A request sent by the test client.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Request {
     pub(crate) method: String,
@@ -73,7 +73,7 @@ pub(crate) struct Request {
 }
 
 impl Request {
-    /// As it is sent, with a header by which the server knows what to answer.
+    /// Serialises the request, adding a marker header from which the server selects its response.
     pub(crate) fn bytes(&self, mark: &str) -> String {
         let mut text = format!("{} {} {}\r\n", self.method, self.target, self.version);
         let mark = (MARK.to_owned(), mark.to_owned());
@@ -84,26 +84,27 @@ impl Request {
     }
 }
 
-/// The header that names a request to the server. No rule touches it.
+/// Header that identifies a request to the server. No generated rule modifies it.
 pub(crate) const MARK: &str = "X-Mark";
 
-/// A server's answer.
+/// A response sent by the test server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// Heads that come first, without their last line: `103 Early Hints`, and the like.
+    /// Heads of interim responses such as `103 Early Hints`, without the final blank line.
     pub(crate) interim: Vec<String>,
     pub(crate) version: String,
-    /// Status and reason.
+    /// Status code and reason phrase.
     pub(crate) status: String,
     pub(crate) headers: Vec<Header>,
     pub(crate) body: Body,
-    /// The server closes, as the answer's framing or headers say.
+    /// Whether the server closes the connection after this response.
     pub(crate) closes: bool,
 }
 
 impl Answer {
-    /// As a server sends it that goes by the rules: no body where the request that it got takes none, no chunks for
-    /// HTTP/1.0. And whether the server closes afterwards.
+    /// Serialises the response as a conforming server would for the request it received: without a
+    /// body if none is allowed, and without chunks for HTTP/1.0. Also returns whether the server
+    /// then closes the connection.
     pub(crate) fn bytes(&self, method: &str, version: &str) -> (String, bool) {
         let mut this = self.clone();
         if this.body.frame == Frame::Chunked && version == "HTTP/1.0" {
@@ -116,7 +117,7 @@ impl Answer {
         let bare = method == "HEAD" || status == "204" || status == "304";
         let mut text: String = this.interim.iter().map(|head| format!("{head}\r\n\r\n")).collect();
         let _ = write!(text, "{} {}\r\n", this.version, this.status);
-        // RFC 9110, 8.6: none with 204.
+        // A 204 response has no framing header (RFC 9110 section 8.6).
         for (name, value) in
             this.headers.iter().cloned().chain(this.body.header().filter(|_| status != "204"))
         {
@@ -130,26 +131,26 @@ impl Answer {
     }
 }
 
-/// A request with the server's answer.
+/// A request and the server's response to it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Exchange {
     pub(crate) request: Request,
     pub(crate) answer: Answer,
 }
 
-/// A client's connection under some rules.
+/// The exchanges on one client connection and the proxy rules that apply to them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Conversation {
-    /// Lines of the proxy.
+    /// Configuration lines of the proxy section.
     pub(crate) rules: Vec<String>,
     pub(crate) exchanges: Vec<Exchange>,
-    /// All requests are sent at once, not each when the one before has its answer.
+    /// Whether all requests are sent at once instead of waiting for each response.
     pub(crate) pipelined: bool,
 }
 
 impl Conversation {
-    /// The requests, with one at the end that asks for the end of the connection: by what becomes of that request one
-    /// sees whether both sides still agree on where messages begin.
+    /// Returns the exchanges plus a final `Connection: close` request, whose outcome shows whether
+    /// both sides still agree on message boundaries.
     pub(crate) fn with_last(&self) -> Vec<Exchange> {
         let header = |name: &str, value: &str| (name.to_owned(), value.to_owned());
         let request = Request {
@@ -170,7 +171,7 @@ impl Conversation {
 }
 
 impl fmt::Display for Conversation {
-    /// A rule, a request (`>`) or an answer (`<`) on each line.
+    /// Prints one rule, request (`>`) or response (`<`) per line.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for rule in &self.rules {
             writeln!(f, "{rule}")?;

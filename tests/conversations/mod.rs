@@ -1,11 +1,12 @@
-//! Conversations made up by chance, with HAProxy and with lb: both must tell the client and the server the same, and log the same. What differs for a known reason stands in
-//! `known.txt`.
+//! Differential test with randomly generated HTTP/1 conversations: HAProxy and lb must send the
+//! same data to the client and server and write the same logs. `known.txt` lists the accepted
+//! differences.
 //!
-//! | environment | |
+//! | Variable | Effect |
 //! |---|---|
-//! | `LB_CONVERSATIONS=number` | so many, in place of 2,000 |
-//! | `LB_SEED=number` | other ones than those that each run of the tests has |
-//! | `LB_PROGRAM=path` | with this lb instead of the one just built |
+//! | `LB_CONVERSATIONS=number` | Number of conversations (default 2,000) |
+//! | `LB_SEED=number` | Random seed, instead of the fixed default |
+//! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
 
 mod heard;
 mod invent;
@@ -28,23 +29,23 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How many conversations share their rules.
+/// Number of conversations that share one set of rules.
 const PER_PROXY: usize = 10;
-/// How many there are in the life of one process.
+/// Number of conversations per proxy process.
 const BATCH: usize = 1000;
-/// How many kinds of differences are shown, each made small.
+/// Maximum number of kinds of difference to shrink and report.
 const SHOWN: usize = 20;
-/// How long things are left out of them.
+/// Time limit for shrinking the failing conversations.
 const SHRINKING: Duration = Duration::from_secs(60);
 
-/// A difference of each kind, and how often the kind was met.
+/// For each kind of difference, its number of occurrences and one example.
 type Kinds = BTreeMap<String, (usize, Difference)>;
 
 fn number(name: &str, usual: u64) -> u64 {
     env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
 
-/// A conversation of which the two programs gave different accounts.
+/// A conversation whose outcome differs between HAProxy and lb.
 struct Difference {
     conversation: Conversation,
     oracle: Outcome,
@@ -52,7 +53,7 @@ struct Difference {
 }
 
 impl Difference {
-    /// The first lines that differ, of headers the names alone.
+    /// Classifies the difference by its first differing line, ignoring header values.
     fn kind(&self) -> String {
         let lines =
             |outcome: &Outcome| outcome.entries.join("\n").lines().map(str::to_owned).collect::<Vec<_>>();
@@ -78,7 +79,7 @@ impl Difference {
     }
 }
 
-/// Has these conversations with both; those that differ, with their place.
+/// Runs the conversations on both binaries and returns those that differ, with their indexes.
 fn differences(programs: &[PathBuf; 2], conversations: &[Conversation]) -> Vec<(usize, Difference)> {
     if conversations.is_empty() {
         return Vec::new();
@@ -119,7 +120,7 @@ fn lb_says_what_haproxy_says() {
                 None => again.push(conversation),
             }
         }
-        // A delay on a busy machine does not happen twice.
+        // Run them again to rule out differences caused by delays on a busy machine.
         for (_, difference) in differences(&programs, &again) {
             kinds.entry(difference.kind()).or_insert((0, difference)).0 += 1;
         }
@@ -138,7 +139,7 @@ fn lb_says_what_haproxy_says() {
     assert!(found.is_empty(), "LB_SEED={seed}: {all} kinds of differences\n{text}");
 }
 
-/// Leaves out one thing of each; whether that was possible anywhere.
+/// Tries to remove one element from each failing conversation. Returns whether any got smaller.
 fn shrink(programs: &[PathBuf; 2], known: &Known, found: &mut [(usize, Difference)]) -> bool {
     let (mut all, mut of) = (Vec::new(), Vec::new());
     for (at, (_, difference)) in found.iter().enumerate() {

@@ -1,4 +1,5 @@
-//! The server behind the proxies: it knows from a request's mark what to answer, and keeps what came.
+//! The origin server: selects each response by the request's marker header and records the
+//! requests.
 
 use crate::conversations::{
     heard::Message,
@@ -14,10 +15,10 @@ use std::{
     time::Duration,
 };
 
-/// How long a server waits for more of a request: longer than the proxies' own times.
+/// Read timeout, longer than the proxies' own timeouts.
 const PATIENCE: Duration = Duration::from_secs(6);
 
-/// Bytes that came for each conversation, in order.
+/// Received messages in order, keyed by conversation number.
 type Kept = Arc<Mutex<BTreeMap<usize, Vec<String>>>>;
 
 #[derive(Debug)]
@@ -27,7 +28,7 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
-    /// Answers by mark for as long as the process lives.
+    /// Starts a server that serves `answers`, keyed by marker, until the process exits.
     pub(crate) fn start(answers: Arc<BTreeMap<String, Answer>>) -> io::Result<Self> {
         let listener = TcpListener::bind(SocketAddr::new(loopback::own_address(), 0))?;
         let this = Self { addr: listener.local_addr()?, kept: Kept::default() };
@@ -47,7 +48,7 @@ impl Peer {
         self.addr
     }
 
-    /// Bytes that came for this conversation.
+    /// Returns the messages received for one conversation.
     pub(crate) fn heard(&self, conversation: usize) -> Vec<String> {
         self.kept
             .lock()
@@ -62,7 +63,7 @@ struct Connection {
     stream: TcpStream,
     bytes: Vec<u8>,
     kept: Kept,
-    /// The conversation that it belongs to: no two share a connection.
+    /// Number of the conversation that uses this connection. Conversations never share one.
     of: Option<usize>,
     answered: usize,
 }
@@ -98,7 +99,7 @@ impl Connection {
         }
     }
 
-    /// The next request, taken from what came.
+    /// Reads until a complete request is buffered, then removes and returns it.
     fn request(&mut self) -> Option<Message> {
         loop {
             if let Some(message) = Message::request(&self.bytes) {
@@ -109,7 +110,7 @@ impl Connection {
         }
     }
 
-    /// Takes what comes until the client's last request, which is no HTTP here, or the end.
+    /// Reads tunnel data until the client's final request (opaque bytes here) or EOF.
     fn tunnel(&mut self) {
         while !self.bytes.windows(11).any(|part| part == b"GET /last H") || !self.bytes.ends_with(b"\r\n\r\n")
         {
@@ -134,7 +135,7 @@ impl Connection {
     }
 }
 
-/// The answer of a server that keeps to HTTP for this very request, which may be another than the client's.
+/// Returns a valid response to the request as received, which the proxy's rules may have changed.
 fn answer(answer: &Answer, request: &Message, method: &str, version: &str) -> (String, bool) {
     let upgrades = request.header("upgrade").is_some()
         && request.header("connection").is_some_and(|value| value.to_ascii_lowercase().contains("upgrade"));

@@ -1,8 +1,9 @@
-//! Conversations that differ, with all left out that the difference does not need.
+//! Shrinks a failing conversation by removing the parts that do not affect the difference.
 
 use crate::conversations::message::{Body, Conversation, Exchange, Frame, Header};
 
-/// Conversations that are this one with one thing less, or one thing plainer, the greatest step first.
+/// Returns the variants of a conversation with one element removed or simplified, largest reduction
+/// first.
 pub(crate) fn smaller(of: &Conversation) -> Vec<Conversation> {
     let mut found = Vec::new();
     let mut change = |change: &dyn Fn(&mut Conversation)| {

@@ -1,4 +1,4 @@
-//! Many conversations with one program at a time.
+//! Runs a batch of conversations against one proxy binary.
 
 use crate::conversations::{
     heard::{Frame, Message},
@@ -20,14 +20,15 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How many clients there are at a time.
+/// Number of concurrent clients.
 const AT_ONCE: usize = 128;
-/// How long a client waits for an answer, or for the end: longer than the proxies' own times.
+/// Client timeout for a response or EOF, longer than the proxies' own timeouts.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// When no line was logged for so long, none will come.
+/// The log is considered complete after this long without a new line.
 const QUIET: Duration = Duration::from_millis(200);
 
-/// A message that waits too long ends by the proxy's clock, with a line in the log that says so.
+/// Configuration prefix. Its short timeouts make the proxy end and log a stalled message before the
+/// client gives up.
 const HEAD: &str = "global
     nbthread 1
     maxconn 2000
@@ -44,14 +45,14 @@ defaults
     timeout http-keep-alive 1500ms
 ";
 
-/// Messages that client and server heard, and log lines.
+/// The messages that the client and server received in one conversation, and its log lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// An entry for each message.
+    /// One entry per message or log line.
     pub(crate) entries: Vec<String>,
 }
 
-/// Has all conversations with this program.
+/// Runs all conversations against `program` and returns their outcomes.
 pub(crate) fn play(program: &Path, conversations: &[Conversation]) -> io::Result<Vec<Outcome>> {
     let mut answers = BTreeMap::new();
     for (number, conversation) in conversations.iter().enumerate() {
@@ -116,7 +117,7 @@ pub(crate) fn play(program: &Path, conversations: &[Conversation]) -> io::Result
     Ok(heard.into_iter().map(outcome).collect())
 }
 
-/// Log lines, by proxy and port of the client.
+/// Waits for logging to finish and returns the log lines, keyed by proxy name and client port.
 fn logged(syslog: &Syslog) -> BTreeMap<String, Vec<String>> {
     let (mut count, mut since) = (syslog.lines().len(), Instant::now());
     let _ = eventually(PATIENCE, || {
@@ -141,13 +142,13 @@ fn logged(syslog: &Syslog) -> BTreeMap<String, Vec<String>> {
 struct Client {
     stream: TcpStream,
     bytes: Vec<u8>,
-    /// Methods of the requests, by which one knows how long their answers are.
+    /// Methods of the requests sent, needed to determine the framing of their responses.
     methods: Vec<String>,
     ended: Option<&'static str>,
 }
 
 impl Client {
-    /// The client's port, and what it heard.
+    /// Runs one conversation and returns the client's port and the messages it received.
     fn converse(
         addr: SocketAddr,
         number: usize,
@@ -191,7 +192,7 @@ impl Client {
         }
     }
 
-    /// Whether each request so far has its answer, or what comes is no longer HTTP.
+    /// Returns whether every request sent has a response, or the connection has become a tunnel.
     fn is_answered(&self) -> bool {
         let messages = self.messages().0;
         messages.iter().any(|message| message.frame == Frame::Tunnel)
@@ -202,7 +203,7 @@ impl Client {
                 >= self.methods.len()
     }
 
-    /// The answers, and what is none.
+    /// Returns the parsed responses and the unparsed remainder.
     fn messages(&self) -> (Vec<Message>, &[u8]) {
         let (mut rest, mut messages, mut methods) = (self.bytes.as_slice(), Vec::new(), self.methods.iter());
         let mut method = methods.next();

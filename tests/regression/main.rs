@@ -1,4 +1,4 @@
-//! HAProxy's regression tests, run on lb: what they are and how to use them stands in `README.md` beside this file.
+//! Runs HAProxy's regression tests against lb. See `README.md` in this directory.
 
 mod ratchet;
 
@@ -14,17 +14,19 @@ use lb_harness::vtest::{self, Outcome, Vtest};
 use lb_harness::{debian, oracle};
 use ratchet::Ratchet;
 
-/// Further attempts for a listed test. The tests are HAProxy's and run unchanged, and some of them assume an order
-/// of events between threads that nothing guarantees.
+/// Extra attempts for a test listed in `passing.txt`. HAProxy's tests run unchanged, and some
+/// assume an order of events between threads that is not guaranteed.
 const RERUNS: usize = 3;
 
-/// For one test; HAProxy's own script gives 10 s to a machine that does nothing else.
+/// Timeout per test. HAProxy's own script allows 10 s, assuming an idle machine.
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// Tests of whose files HAProxy 3.2 itself warns, one a line; `#` begins a remark.
+/// Tests whose configuration causes warnings in HAProxy 3.2 itself, one per line. `#` starts a
+/// comment.
 const WARNED: &str = include_str!("warned.txt");
 
-/// Flags that HAProxy's own script gives to the proxy: warnings are fatal where HAProxy 3.2 has none.
+/// Returns the proxy flags that HAProxy's own script uses. Warnings are fatal unless HAProxy 3.2
+/// also warns.
 fn proxy_arguments(name: &str) -> &'static str {
     if WARNED.lines().any(|line| line == name) { "-dM -dI" } else { "-dM -dI -dW" }
 }
@@ -47,7 +49,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Runs the wanted tests and prints what came of them. False when a listed one failed.
+/// Runs the selected tests and prints the results. Returns false if a test listed in `passing.txt`
+/// failed.
 fn run(options: &Options) -> io::Result<bool> {
     let ratchet = Ratchet::read()?;
     if options.only_ignored {
@@ -82,7 +85,8 @@ fn run(options: &Options) -> io::Result<bool> {
             None => applicable.push(name),
         }
     }
-    // Those that are not listed mostly wait for a program that refused its file: many of them go at once.
+    // Unlisted tests mostly wait for a proxy that rejected its configuration, so run more of them
+    // in parallel.
     let (listed, others): (Vec<_>, Vec<_>) = applicable.into_iter().partition(|name| ratchet.holds(name));
     let jobs = options.jobs.unwrap_or(2);
     for (names, jobs) in [(listed, jobs), (others, jobs * 4)] {
@@ -92,7 +96,7 @@ fn run(options: &Options) -> io::Result<bool> {
     }
 
     if options.program.is_some() {
-        // Another program is only looked at: the list is about lb.
+        // For another binary, only print the report: `passing.txt` applies to lb.
         println!("\n{}", suite::report(&outcomes));
         return Ok(true);
     }

@@ -7,18 +7,18 @@ use std::io;
 use lb_harness::suite::Outcomes;
 use lb_harness::vtest::Outcome;
 
-/// One name a line, sorted; lines that begin with `#` are remarks.
+/// Path of the list: one sorted test name per line, with `#` starting a comment.
 const FILE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/regression/passing.txt");
 
 const HEADING: &str =
     "# HAProxy's regression tests that lb passes. Rewritten by `just regression --update`.\n";
 
-/// The names in the file.
+/// Names of the tests that must pass.
 #[derive(Debug, Default)]
 pub(crate) struct Ratchet(BTreeSet<String>);
 
 impl Ratchet {
-    /// Reads the file.
+    /// Reads `passing.txt`.
     pub(crate) fn read() -> io::Result<Ratchet> {
         let text = fs::read_to_string(FILE)?;
         let names = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -30,19 +30,18 @@ impl Ratchet {
         self.0.iter()
     }
 
-    /// Whether the test must pass.
+    /// Returns whether the test `name` must pass.
     pub(crate) fn holds(&self, name: &str) -> bool {
         self.0.contains(name)
     }
 
-    /// Names that are in the file, and wanted, and didn't pass. One that was skipped or is no longer there
-    /// counts as well.
+    /// Returns the listed and selected tests that did not pass, including skipped and missing ones.
     pub(crate) fn lost(&self, outcomes: &Outcomes, wanted: impl Fn(&str) -> bool) -> Vec<String> {
         let lost = |name: &&String| wanted(name) && outcomes.get(*name) != Some(&Outcome::Passed);
         self.0.iter().filter(lost).cloned().collect()
     }
 
-    /// Rewrites the file: what passed now, and what was in it and wasn't run.
+    /// Rewrites `passing.txt` with the tests that passed and the listed tests that were not run.
     pub(crate) fn write(&self, outcomes: &Outcomes) -> io::Result<()> {
         let passed =
             outcomes.iter().filter(|(_, outcome)| **outcome == Outcome::Passed).map(|(name, _)| name);

@@ -1,4 +1,4 @@
-//! What a server must not do: by RFC 9113 its answers are no answers.
+//! Server responses that violate RFC 9113, and a few valid ones.
 
 use crate::rfc9113::frame::{
     CONTINUATION, DATA, ENDS, GOAWAY, HEADERS, PING, PUSH_PROMISE, RST_STREAM, SETTINGS, WHOLE, code, fields,
@@ -13,8 +13,8 @@ use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// One answer: its section, what is done, the frames behind the server's settings, and HAProxy's verdict: what client and server
-/// are told.
+/// One test case: the RFC section, a description, the frames sent after the server's SETTINGS, and
+/// HAProxy's reaction towards the client and server.
 pub(crate) struct Answer {
     pub(crate) section: &'static str,
     pub(crate) what: &'static str,
@@ -59,7 +59,7 @@ pub(crate) fn all() -> Vec<Answer> {
     ]
 }
 
-/// A proxy before a server that says what it is to say.
+/// A proxy in front of a scripted HTTP/2 server.
 pub(crate) struct Farm {
     _proxy: Proxy,
     front: SocketAddr,
@@ -89,7 +89,8 @@ listen l
         Ok(Self { _proxy: proxy, front, server })
     }
 
-    /// What a client gets where the server answers this, and what the server is told of it.
+    /// Makes the server respond with `bytes`. Returns the client's status and the error that the
+    /// proxy sends to the server.
     pub(crate) fn verdict(&self, bytes: &[u8]) -> io::Result<String> {
         let front = self.front;
         let client = thread::spawn(move || ask(front));
@@ -106,7 +107,7 @@ listen l
     }
 }
 
-/// Reads frames until one of this type has come or the connection ends; what they say of errors.
+/// Reads frames until one of type `kind` or EOF, and describes any RST_STREAM or GOAWAY received.
 fn hear(stream: &mut TcpStream, bytes: &mut Vec<u8>, kind: u8) -> io::Result<String> {
     let mut said = String::new();
     loop {
@@ -130,7 +131,7 @@ fn hear(stream: &mut TcpStream, bytes: &mut Vec<u8>, kind: u8) -> io::Result<Str
     }
 }
 
-/// The status that a client of HTTP/1 gets, and whether its answer is whole.
+/// Sends an HTTP/1 request and returns its status, followed by `cut` if the response is truncated.
 fn ask(front: SocketAddr) -> io::Result<String> {
     let mut client = TcpStream::connect(front)?;
     client.set_read_timeout(Some(PATIENCE))?;

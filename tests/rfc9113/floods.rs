@@ -1,4 +1,4 @@
-//! Clients that want work done and nothing else: frames in great number, and answers that they do not take.
+//! Abusive clients: floods of frames, and responses that are never read.
 
 use crate::rfc9113::frame::{
     DATA, ENDS, HEADERS, PING, PRIORITY, RST_STREAM, SETTINGS, WHOLE, fields, frame,
@@ -11,7 +11,7 @@ const GET: [(&str, &str); 4] = [(":method", "GET"), (":scheme", "http"), (":path
 const POST: [(&str, &str); 4] =
     [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
 
-/// Frames of each kind in great number, and HAProxy's verdict where 100 glitches are too many.
+/// Returns floods of each frame type, with HAProxy's verdict at a threshold of 100 glitches.
 pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     let request = |stream, fields: &[u8]| frame(HEADERS, ENDS | WHOLE, stream, fields);
     let (get, bad) = (fields(&GET), fields(&[&GET[..], &[("te", "x")]].concat()));
@@ -37,7 +37,7 @@ pub(crate) fn all() -> Vec<(&'static str, Vec<u8>, &'static str)> {
     ]
 }
 
-/// Settings each of which takes a byte of the window away.
+/// Returns SETTINGS frames that each shrink the initial window by one byte.
 fn smaller() -> impl Iterator<Item = u8> {
     (0..1000_u32).flat_map(|less| {
         let window = (60_000 - less).to_be_bytes();
@@ -45,12 +45,13 @@ fn smaller() -> impl Iterator<Item = u8> {
     })
 }
 
-/// A proxy that takes a hundred glitches from a connection.
+/// Starts a proxy with a threshold of 100 glitches per connection.
 pub(crate) fn stage(program: &Path) -> io::Result<Stage> {
     Stage::new(program, "tune.h2.fe.glitches-threshold 100", "20s")
 }
 
-/// What becomes of a request whose answer the client has asked for and does not take.
+/// Returns the verdict for a client that sends a request and never opens its window for the
+/// response.
 pub(crate) fn untaken(program: &Path) -> io::Result<String> {
     Stage::new(program, "", "1s")?.end(&frame(HEADERS, ENDS | WHOLE, 1, &fields(&GET)))
 }

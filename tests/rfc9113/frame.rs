@@ -1,9 +1,10 @@
-//! Frames and header blocks as a client may make them, wrong ones included (RFC 9113 section 4, RFC 7541).
+//! Builds and parses HTTP/2 frames and header blocks, including invalid ones (RFC 9113 section 4,
+//! RFC 7541).
 
-/// What a client begins with.
+/// The client connection preface.
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Types of frames (section 6).
+/// Frame types (RFC 9113 section 6).
 pub(crate) const DATA: u8 = 0;
 pub(crate) const HEADERS: u8 = 1;
 pub(crate) const PRIORITY: u8 = 2;
@@ -15,15 +16,15 @@ pub(crate) const GOAWAY: u8 = 7;
 pub(crate) const WINDOW_UPDATE: u8 = 8;
 pub(crate) const CONTINUATION: u8 = 9;
 
-/// Flags. A stream ends, settings or a ping are acknowledged ...
+/// The END_STREAM flag of DATA and HEADERS frames.
 pub(crate) const ENDS: u8 = 1;
 pub(crate) const ACK: u8 = 1;
-/// ... a header block is whole, a payload is padded, and has a priority in front.
+/// The END_HEADERS flag, which marks the last frame of a header block.
 pub(crate) const WHOLE: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
 pub(crate) const PRIORITIZED: u8 = 0x20;
 
-/// What errors are called (section 7).
+/// Error code names (RFC 9113 section 7).
 const CODES: [&str; 14] = [
     "NO_ERROR",
     "PROTOCOL_ERROR",
@@ -41,25 +42,25 @@ const CODES: [&str; 14] = [
     "HTTP_1_1_REQUIRED",
 ];
 
-/// The name of the code at the end of a payload.
+/// Returns the name of the error code in the last four bytes of `payload`.
 pub(crate) fn code(payload: &[u8]) -> &'static str {
     let number = payload.last_chunk().map_or(0, |code| u32::from_be_bytes(*code) as usize);
     CODES.get(number).copied().unwrap_or("an unknown code")
 }
 
-/// A frame.
+/// Encodes a frame.
 pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = (payload.len() as u32).to_be_bytes();
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// A field of a header block, in plain text and remembered by nobody.
+/// Encodes an HPACK literal field without indexing or Huffman coding.
 pub(crate) fn field(name: &str, value: &str) -> Vec<u8> {
     let text = |text: &str| [length(text.len()), text.into()].concat();
     [vec![0], text(name), text(value)].concat()
 }
 
-/// The length of a text in plain bytes (RFC 7541 section 5.1).
+/// Encodes the length prefix of a string without Huffman coding (RFC 7541 section 5.1).
 pub(crate) fn length(number: usize) -> Vec<u8> {
     let Some(mut rest) = number.checked_sub(127) else { return vec![number as u8] };
     let mut bytes = vec![127];
@@ -71,12 +72,12 @@ pub(crate) fn length(number: usize) -> Vec<u8> {
     bytes
 }
 
-/// A header block.
+/// Encodes a header block.
 pub(crate) fn fields(fields: &[(&str, &str)]) -> Vec<u8> {
     fields.iter().flat_map(|(name, value)| field(name, value)).collect()
 }
 
-/// The next whole frame of `bytes`: its type, its flags, its stream and its payload.
+/// Removes the next complete frame from `bytes` and returns its type, flags, stream ID and payload.
 pub(crate) fn next(bytes: &mut Vec<u8>) -> Option<(u8, u8, u32, Vec<u8>)> {
     let [a, b, c, kind, flags, d, e, f, g, ..] = bytes[..] else { return None };
     let length = u32::from_be_bytes([0, a, b, c]) as usize + 9;
@@ -88,7 +89,7 @@ pub(crate) fn next(bytes: &mut Vec<u8>) -> Option<(u8, u8, u32, Vec<u8>)> {
     Some((kind, flags, u32::from_be_bytes([d, e, f, g]), payload))
 }
 
-/// The status in front of an answer's header block.
+/// Decodes the `:status` at the start of a response header block.
 pub(crate) fn status(block: &[u8]) -> String {
     match block {
         [0x88, ..] => "200".into(),

@@ -1,4 +1,5 @@
-//! The rules of RFC 9113, each broken once by a client or a server, and clients that flood: lb's verdicts are HAProxy's.
+//! RFC 9113 conformance: a client or server violates each rule once, or floods the connection, and
+//! lb must react as HAProxy does.
 
 mod answers;
 mod floods;
@@ -15,20 +16,20 @@ use std::path::Path;
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// What lb takes otherwise than HAProxy, by the RFC.
+/// Cases in which lb follows the RFC and differs from HAProxy, with lb's expected verdict.
 const APART: &[(&str, &str)] = &[
-    // What nobody knows is passed over.
+    // Frames of unknown type must be ignored.
     ("4.1 an unknown frame of an idle stream", "1 200"),
-    // It may have been on its way when the stream was reset.
+    // The frame may have been in flight when the stream was reset.
     ("5.1 data behind a refusal", "1 reset PROTOCOL_ERROR, glitch 1, error"),
     ("5.1 headers behind a refusal", "1 reset PROTOCOL_ERROR, glitch 1, error"),
     ("6.5 an acknowledgement with settings", "end FRAME_SIZE_ERROR, glitch 1"),
     ("6.9.2 windows too large by a setting", "end FLOW_CONTROL_ERROR, glitch 1"),
-    // No part of an answer that breaks its word is passed on where that is known in time.
+    // A response that contradicts its Content-Length is not forwarded if that is detected in time.
     ("8.1.1 nothing of what was announced, by a server", "502, reset PROTOCOL_ERROR"),
 ];
 
-/// Everything that a program was asked and what it was to say, where it has said something else.
+/// Collects the cases whose verdict differs from the expected one.
 struct Differing {
     is_lb: bool,
     all: Vec<String>,

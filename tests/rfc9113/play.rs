@@ -1,4 +1,4 @@
-//! A proxy that answers requests, and clients that break rules: what becomes of each.
+//! Sends raw HTTP/2 frames to a proxy and summarises its reaction as a verdict string.
 
 use crate::rfc9113::frame::{
     ENDS, GOAWAY, HEADERS, PING, PREFACE, RST_STREAM, SETTINGS, WHOLE, code, fields, frame, next, status,
@@ -12,12 +12,13 @@ use std::net::{Ipv4Addr, SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// How long a client waits for what must come.
+/// Client timeout for reads and writes.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// The stream of the request that shows that all before it is done.
+/// Stream ID of the final request, whose response shows that all earlier frames were processed.
 const LAST: u32 = 0x100_0001;
 
-/// A proxy whose frontend reads requests whole and answers them, and counts what clients do by their addresses.
+/// A proxy that reads whole requests, responds itself, and counts glitches and errors per client
+/// address.
 pub(crate) struct Stage {
     proxy: Proxy,
     front: SocketAddr,
@@ -26,7 +27,7 @@ pub(crate) struct Stage {
 }
 
 impl Stage {
-    /// Starts the program with these lines in its `global` section, and so much patience with clients.
+    /// Starts `program` with extra `global` lines and the given `timeout client`.
     pub(crate) fn new(program: &Path, global: &str, timeout: &str) -> io::Result<Self> {
         let (front, counts) = (loopback::free_port()?, loopback::free_port()?);
         let config = format!(
@@ -54,7 +55,8 @@ frontend counts
         Ok(Self { proxy: launch.start()?, front, counts, clients: 0 })
     }
 
-    /// How a connection ends whose client sends this and takes no data, and how its requests are logged.
+    /// Sends `bytes` with a zero flow control window. Returns how the connection ends and how its
+    /// requests are logged.
     pub(crate) fn end(&mut self, bytes: &[u8]) -> io::Result<String> {
         let shut = frame(SETTINGS, 0, 0, &[0, 4, 0, 0, 0, 0]);
         let mut client = Client::new(connect(Ipv4Addr::LOCALHOST, self.front)?);
@@ -68,20 +70,22 @@ frontend counts
         Ok(verdict)
     }
 
-    /// Status and termination of the requests that the log names so far.
+    /// Returns the status and termination state of each request logged so far.
     fn logged(&self) -> Vec<String> {
         let text = self.proxy.stdout();
         let of_request = |line: &str| Some(line.split_once(' ')?.1.split_once(" \"GET")?.0.to_owned());
         text.lines().filter_map(of_request).collect()
     }
 
-    /// Has a client with an address of its own send this behind its preface and settings; what becomes of it.
+    /// Sends the preface, SETTINGS and `bytes` from a new source address, and returns the proxy's
+    /// reaction.
     pub(crate) fn verdict(&mut self, bytes: &[u8]) -> io::Result<String> {
         self.clients += 1;
         let source = Ipv4Addr::from(u32::from(Ipv4Addr::new(127, 160, 0, 0)) + self.clients);
         let mut client = Client::new(connect(source, self.front)?);
         client.say(&[PREFACE, &frame(SETTINGS, 0, 0, &[]), bytes].concat());
-        // What is done at once is done when this is answered, and streams are when the next one is.
+        // The PING ack shows that connection-level frames were processed, and the final response
+        // that streams were.
         client.say(&frame(PING, 0, 0, b"all done"));
         client.hear(|heard| heard.pong)?;
         let get = fields(&[(":method", "GET"), (":scheme", "http"), (":path", "/"), (":authority", "a")]);
@@ -117,14 +121,14 @@ fn connect(from: Ipv4Addr, to: SocketAddr) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
-/// What a client has heard.
+/// The frames that a client has received.
 #[derive(Default)]
 struct Heard {
-    /// How each stream was answered, or ended.
+    /// Response statuses and resets, per stream ID.
     streams: BTreeMap<u32, String>,
-    /// The last ping is answered.
+    /// Whether the final PING was acknowledged.
     pong: bool,
-    /// Why the connection ends.
+    /// Error code of the GOAWAY frame, if one was received.
     why: Option<&'static str>,
     ended: bool,
 }
@@ -140,12 +144,12 @@ impl Client {
         Self { stream, bytes: Vec::new(), heard: Heard::default() }
     }
 
-    /// Sends as much as the proxy takes: it may have ended the connection.
+    /// Sends `bytes`, ignoring errors because the proxy may have closed the connection.
     fn say(&mut self, bytes: &[u8]) {
         let _ = self.stream.write_all(bytes);
     }
 
-    /// Reads until something has come, or the connection has ended.
+    /// Reads frames until `is_done` returns true or the connection ends.
     fn hear(&mut self, is_done: fn(&Heard) -> bool) -> io::Result<()> {
         while !self.heard.ended && !is_done(&self.heard) {
             let mut space = [0; 16_384];
@@ -180,7 +184,7 @@ impl Client {
 
     fn verdict(&self) -> String {
         if let Some(why) = self.heard.why {
-            // What its streams hear beside that means nothing.
+            // After a GOAWAY, per-stream results are irrelevant.
             return format!("end {why}");
         }
         let streams = self.heard.streams.iter().filter(|(id, told)| **id != LAST || *told != "200");

@@ -1,11 +1,12 @@
-//! What a client must not do, and what it may, by the sections of RFC 9113.
+//! Invalid and valid client behaviour, organised by section of RFC 9113.
 
 use crate::rfc9113::frame::{
     ACK, CONTINUATION, DATA, ENDS, GOAWAY, HEADERS, PADDED, PING, PRIORITIZED, PRIORITY, PUSH_PROMISE,
     RST_STREAM, SETTINGS, WHOLE, WINDOW_UPDATE, field, fields, frame, length,
 };
 
-/// One rule: its section, what is done, what the client sends behind its settings, and HAProxy's verdict.
+/// One test case: the RFC section, a description, the frames sent after the client's SETTINGS, and
+/// HAProxy's verdict.
 pub(crate) struct Rule {
     pub(crate) section: &'static str,
     pub(crate) what: &'static str,
@@ -18,17 +19,17 @@ const HEAD: [(&str, &str); 4] =
 const BODY: [(&str, &str); 4] =
     [(":method", "POST"), (":scheme", "http"), (":path", "/"), (":authority", "a")];
 
-/// A GET with more fields, whole.
+/// Returns a complete GET request with extra header fields.
 fn get(stream: u32, more: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, ENDS | WHOLE, stream, &fields(&[&HEAD[..], more].concat()))
 }
 
-/// The head of a POST, whose body follows.
+/// Returns the HEADERS frame of a POST request, without END_STREAM.
 fn post(stream: u32, more: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, WHOLE, stream, &fields(&[&BODY[..], more].concat()))
 }
 
-/// A request of these fields alone.
+/// Returns a complete request with exactly these fields.
 fn only(list: &[(&str, &str)]) -> Vec<u8> {
     frame(HEADERS, ENDS | WHOLE, 1, &fields(list))
 }
@@ -47,12 +48,13 @@ pub(crate) fn all() -> Vec<Rule> {
     let trailers = |flags, more: &[(&str, &str)]| frame(HEADERS, flags | WHOLE, 1, &fields(more));
     let data = |flags, stream, data: &[u8]| frame(DATA, flags, stream, data);
     let block = fields(&HEAD);
-    // Both sides keep it: each further byte stands for all of it.
+    // A field added to the HPACK dynamic table, so that each later one-byte reference expands to
+    // 4,000 bytes.
     let remembered = [&[0x40, 1, b'x'], &length(4000)[..], &[b'y'; 4000]].concat();
     vec![
         rule("3.4", "a request", &[get(1, &[])], "1 200"),
         rule("3.4", "settings again", &[setting(3, 9), get(1, &[])], "1 200"),
-        // Frames.
+        // Section 4: frame format.
         rule("4.1", "an unknown frame", &[frame(99, 0xff, 0, b"x"), get(1, &[])], "1 200"),
         rule("4.1", "an unknown frame of a stream", &[post(1, &[]), frame(99, 0, 1, b"x"), data(ENDS, 1, b"a")], "1 200"),
         rule("4.1", "an unknown frame of an idle stream", &[frame(99, 0, 7, b"x"), get(1, &[])], "end PROTOCOL_ERROR, glitch 1"),
@@ -66,7 +68,7 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("4.3", "a table larger than allowed", &[frame(HEADERS, ENDS | WHOLE, 1, &[&[0x3f, 0xe2, 0x1f], &block[..]].concat())], "end COMPRESSION_ERROR, glitch 1, error"),
         rule("4.3", "a table that grows behind a field", &[frame(HEADERS, ENDS | WHOLE, 1, &[&block[..], &[0x20]].concat())], "end COMPRESSION_ERROR, glitch 1, error"),
         rule("4.3", "trailers that cannot be read", &[post(1, &[]), frame(HEADERS, ENDS | WHOLE, 1, &[0xfe])], "end COMPRESSION_ERROR, glitch 1"),
-        // States of streams.
+        // Section 5: stream states.
         rule("5.1", "data on an idle stream", &[data(0, 1, b"a")], "end PROTOCOL_ERROR, glitch 1"),
         rule("5.1", "a reset of an idle stream", &[frame(RST_STREAM, 0, 1, &[0; 4])], "end PROTOCOL_ERROR, glitch 1"),
         rule("5.1", "a window of an idle stream", &[window(1, 1)], "end PROTOCOL_ERROR, glitch 1"),
@@ -84,7 +86,7 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("5.1.1", "a stream of the server's", &[get(2, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
         rule("5.1.1", "an older stream", &[get(5, &[]), get(3, &[])], "end STREAM_CLOSED, glitch 1"),
         rule("5.1.2", "more streams than allowed", &[post(1, &[]), post(3, &[]), post(5, &[]), post(7, &[]), get(9, &[])], "9 reset REFUSED_STREAM, last reset REFUSED_STREAM, glitch 2, error"),
-        // Each type of frame.
+        // Section 6: frame types.
         rule("6.1", "data of no stream", &[data(0, 0, b"a")], "end PROTOCOL_ERROR, glitch 1"),
         rule("6.1", "data in padding", &[post(1, &[]), data(PADDED | ENDS, 1, &[2, b'a', 0, 0])], "1 200"),
         rule("6.1", "padding alone", &[post(1, &[]), data(PADDED | ENDS, 1, &[3, 0, 0, 0])], "1 200"),
@@ -131,7 +133,7 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("6.10", "a continuation of no stream", &[frame(HEADERS, ENDS, 1, &block), frame(CONTINUATION, WHOLE, 0, &[])], "end PROTOCOL_ERROR, glitch 1, error"),
         rule("6.10", "data within headers", &[frame(HEADERS, 0, 1, &block), data(ENDS, 1, b"a")], "end PROTOCOL_ERROR, glitch 1, error"),
         rule("6.10", "an unknown frame within headers", &[frame(HEADERS, 0, 1, &block), frame(99, 0, 1, b"")], "end PROTOCOL_ERROR, glitch 1, error"),
-        // Messages.
+        // Section 8: HTTP messages.
         rule("8.1", "a body and trailers", &[post(1, &[]), data(0, 1, b"a"), trailers(ENDS, &[("x", "y")])], "1 200"),
         rule("8.1", "trailers that end nothing", &[post(1, &[]), trailers(0, &[("x", "y")])], "end PROTOCOL_ERROR, glitch 1"),
         rule("8.1", "trailers with a method", &[post(1, &[]), trailers(ENDS, &[(":method", "GET")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
@@ -182,7 +184,7 @@ pub(crate) fn all() -> Vec<Rule> {
         rule("8.3.1", "no host", &[only(&HEAD[..3])], "1 200"),
         rule("8.5", "a tunnel with a path", &[only(&[(":method", "CONNECT"), HEAD[1], HEAD[2], (":authority", "a:1")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.5", "a tunnel to nobody", &[only(&[(":method", "CONNECT")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
-        // RFC 8441.
+        // Extended CONNECT (RFC 8441).
         rule("8.5", "another protocol without a tunnel", &[get(1, &[(":protocol", "websocket")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("8.5", "another protocol in front, without a tunnel", &[only(&[HEAD[0], HEAD[1], HEAD[2], HEAD[3], (":protocol", "websocket")])], "1 reset PROTOCOL_ERROR, glitch 1, error"),
         rule("10.5.1", "a field that leaves no room for rules", &[frame(HEADERS, ENDS | WHOLE, 1, &[&block[..], &field("x", &"y".repeat(16_000))].concat())], "1 reset PROTOCOL_ERROR, glitch 1, error"),

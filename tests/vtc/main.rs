@@ -1,5 +1,5 @@
-//! Protocol behaviour as `.vtc` files (vtc(7)). Every file must pass on lb and on HAProxy 3.2, which makes two
-//! tests: `lb::FILE` and `haproxy::FILE`. README.md beside this file describes them.
+//! Protocol tests written as `.vtc` files (see vtc(7)). Every file must pass on both lb and HAProxy
+//! 3.2, giving two tests: `lb::FILE` and `haproxy::FILE`. See README.md in this directory.
 
 use std::error::Error;
 use std::fs;
@@ -19,8 +19,8 @@ const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/vtc");
 /// Time limit per file. It is generous because the machine may be busy.
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// Attempts per file on HAProxy, whose own races, such as which thread takes over a connection, cannot be removed
-/// here. One pass shows that the file is right. lb gets a single attempt.
+/// Attempts per file on HAProxy, which has races of its own, such as which thread takes over a
+/// connection. One pass is enough to validate the file. lb gets a single attempt.
 const ORACLE_ATTEMPTS: usize = 3;
 
 /// Files that lb does not pass yet, one per line. They run, and a failure counts as skipped.
@@ -82,7 +82,7 @@ fn run() -> Result<bool, Box<dyn Error>> {
 
 /// Runs `files` on one proxy, `jobs` at a time.
 fn run_files(program: &Path, proxy: &Path, files: Vec<String>, jobs: usize) -> io::Result<Outcomes> {
-    // A proxy that does not describe its build is tried with every file.
+    // If the proxy prints no build information, fall back to an empty feature list.
     let build = Build::of(proxy).unwrap_or_default();
     let runner = Vtest {
         program: program.into(),
@@ -90,7 +90,7 @@ fn run_files(program: &Path, proxy: &Path, files: Vec<String>, jobs: usize) -> i
             .join("vtc-logs")
             .join(proxy.file_name().unwrap_or_default()),
         proxy: proxy.into(),
-        // Warnings are fatal: these files cause none.
+        // Make warnings fatal, since these files should cause none.
         proxy_arguments: |_| "-dM -dI -dW",
         folder: FOLDER.into(),
         limit: LIMIT,

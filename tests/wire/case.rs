@@ -1,91 +1,91 @@
-//! What a case is.
+//! Data model of a wire test case.
 
 use crate::wire::outcome::Outcome;
 use lb_harness::Step;
 use std::time::Duration;
 
-/// How long a `pause` lasts: long enough that what follows is read on its own.
+/// Duration of a `pause`, enough for the proxy to read the following data separately.
 pub(crate) const PAUSE: Duration = Duration::from_millis(40);
 
-/// One conversation, and what became of it.
+/// One scripted conversation and its expected outcome.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Case {
-    /// Its name, unique in the record; also the name of its proxy section.
+    /// Unique name of the case, also used for its proxy section.
     pub(crate) name: String,
-    /// What it is about.
+    /// Lines that describe the case.
     pub(crate) doc: Vec<String>,
-    /// The configuration, `configs/NAME.cfg`.
+    /// Name of the configuration, as in `configs/NAME.cfg`.
     pub(crate) config: String,
-    /// What the client does.
+    /// The client's actions, in order.
     pub(crate) client: Vec<Act>,
-    /// What the server does for each request; none means the ordinary answer.
+    /// The server's actions for each request. If empty, it sends the default response.
     pub(crate) server: Vec<Vec<Play>>,
-    /// The program and version the outcome is from, and the outcome.
+    /// The recorded outcome, labelled with the program and version that produced it.
     pub(crate) record: Option<(String, Outcome)>,
-    /// Where lb is to do something else: why, and the outcome.
+    /// lb's expected outcome if it deliberately differs, labelled with the reason.
     pub(crate) ours: Option<(String, Outcome)>,
 }
 
-/// Who plays.
+/// The proxy that a case runs against.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Side {
-    /// The haproxy that the record is from.
+    /// The HAProxy binary that produced the recording.
     Oracle,
-    /// Our own.
+    /// The lb binary under test.
     Lb,
 }
 
 impl Case {
-    /// What is to become of it.
+    /// Returns the expected outcome on the given proxy.
     pub(crate) fn expected(&self, side: Side) -> Option<&Outcome> {
         let ours = self.ours.as_ref().filter(|_| side == Side::Lb);
         ours.or(self.record.as_ref()).map(|(_, outcome)| outcome)
     }
 }
 
-/// Bytes as they were written in the record, and what they stand for.
+/// A sequence of bytes, both as written in the record file and decoded.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Block {
-    /// The lines, escaped.
+    /// The escaped lines from the file.
     pub(crate) lines: Vec<String>,
-    /// The bytes.
+    /// The decoded bytes.
     pub(crate) bytes: Vec<u8>,
 }
 
-/// One thing that the client does.
+/// One client action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Act {
-    /// Sends the bytes at once.
+    /// Sends the bytes in one write.
     Send(Block),
-    /// Sends the bytes one by one.
+    /// Sends the bytes one at a time.
     Drip(Block),
-    /// Waits a moment.
+    /// Sleeps for `PAUSE`.
     Pause,
-    /// Waits until these bytes came, behind those it awaited before.
+    /// Waits for these bytes to arrive after the previously awaited ones.
     Await(String),
-    /// Closes its sending half.
+    /// Shuts down the write side.
     HalfClose,
-    /// Closes.
+    /// Closes the connection.
     Close,
-    /// Resets.
+    /// Resets the connection.
     Reset,
 }
 
-/// One thing that the server does, as it is written and as it is played.
+/// One server action, as written in the record file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Play {
-    /// The word for it.
+    /// The action's keyword.
     pub(crate) word: &'static str,
-    /// The bytes, for `send`.
+    /// The data for a `send` action.
     pub(crate) block: Block,
 }
 
 impl Play {
-    /// The words for what a server can do.
+    /// Keywords of all server actions.
     pub(crate) const WORDS: [&'static str; 8] =
         ["head", "request", "end", "send", "pause", "half-close", "close", "reset"];
 
-    /// The step of the scripted server.
+    /// Converts the action to a step of the scripted server.
     pub(crate) fn step(&self) -> Step {
         match self.word {
             "head" => Step::Head,

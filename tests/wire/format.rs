@@ -1,10 +1,10 @@
-//! How a file of the record is read and written.
+//! Parses and writes record files.
 //!
 //! ```text
 //! Any text, up to the first case.
 //!
 //! == name-of-the-case
-//! # What it is about.
+//! # Description of the case.
 //! config plain
 //! client send
 //! | GET / HTTP/1.1\r\n
@@ -25,18 +25,21 @@
 //! log s 200 19 ---- GET / HTTP/1.1
 //! ```
 //!
-//! The client can `send`, `drip` (byte by byte), `pause`, `await TEXT`, `half-close`, `close`, `reset`. The server can wait for
-//! the `head` of a request, the whole `request` or the client's `end`, and `send`, `pause`, `half-close`, `close`, `reset`; behind
-//! `server next` stands what it does for the next request, and the last of these serves all that follow. Where
-//! nothing is said of the server, it gives each request the ordinary answer ([`ORDINARY`]).
-//! A line that begins with `|` holds bytes, escaped as in [`lb_harness::escape`]; the line's own end is none of them.
+//! Client actions are `send`, `drip` (byte by byte), `pause`, `await TEXT`, `half-close`, `close`
+//! and `reset`. The server can wait for a request's `head`, the whole `request` or the client's
+//! `end`, and can `send`, `pause`, `half-close`, `close` or `reset`. `server next` starts the
+//! actions for the next request; the last group is repeated for all further requests. Without
+//! server actions, each request gets the default response ([`ORDINARY`]). A line that starts with
+//! `|` holds bytes, escaped as in [`lb_harness::escape`]; its own line ending is not part of them.
 //!
-//! Behind `--` stands what was seen: what the client heard and how its connection stood when all was quiet (`open`, `closed`,
-//! `reset`); then the same for each connection that the server got; then a `log` line for each request logged: server,
-//! status, bytes, termination state, request line.
+//! `--` starts the recorded outcome: the state of the client's connection once idle (`open`,
+//! `closed` or `reset`) and the data it received, then the same for each server connection, then
+//! one `log` line per logged request with the server, status, bytes, termination state and request
+//! line.
 //!
-//! A second such part, `-- lb: why`, is what lb is to do where that differs: a later HAProxy does, or copying it would be
-//! unsafe (`tests/versions.md`). It is written by hand, and kept when the rest is recorded anew.
+//! An optional second outcome, `-- lb: reason`, applies to lb where it deliberately differs,
+//! because a later HAProxy does or because copying the behaviour would be unsafe (see
+//! `tests/versions.md`). It is edited manually and preserved when the case is re-recorded.
 
 use crate::wire::{
     case::{Act, Block, Case, Play},
@@ -45,24 +48,22 @@ use crate::wire::{
 use lb_harness::escape;
 use std::path::PathBuf;
 
-/// The answer of a server of which nothing is said.
+/// Response of a server that has no scripted actions.
 pub(crate) const ORDINARY: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// How the title of a second outcome begins, that of lb where it is another.
+/// Title prefix of an outcome that applies only to lb.
 const OURS: &str = "lb: ";
 
-/// One file of cases.
+/// A parsed record file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct File {
-    /// Where it is.
     pub(crate) path: PathBuf,
     /// The text before the first case.
     pub(crate) intro: Vec<String>,
-    /// The cases.
     pub(crate) cases: Vec<Case>,
 }
 
-/// Writes a file of cases.
+/// Serialises a record file.
 pub(crate) fn render(file: &File) -> String {
     let mut lines = file.intro.clone();
     for case in &file.cases {
@@ -108,10 +109,10 @@ fn render_block(block: &Block, lines: &mut Vec<String>) {
     lines.extend(block.lines.iter().map(|line| format!("| {line}")));
 }
 
-/// Reads a file of cases.
+/// Parses a record file.
 ///
 /// # Errors
-/// Names the line and what is wrong with it.
+/// Returns a message with the file, line number and problem.
 pub(crate) fn parse(path: PathBuf, text: &str) -> Result<File, String> {
     let mut file = File { path, ..File::default() };
     let mut lines = Lines { all: text.lines().collect(), at: 0 };
@@ -144,7 +145,7 @@ impl<'a> Lines<'a> {
         Some(line)
     }
 
-    /// The lines of bytes that follow.
+    /// Consumes the following `|` lines as one block of bytes.
     fn block(&mut self) -> Result<Block, String> {
         let mut block = Block::default();
         while let Some(line) = self.all.get(self.at).and_then(|line| line.strip_prefix("| ")) {

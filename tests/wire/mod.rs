@@ -1,20 +1,22 @@
-//! The wire record: what client and server see of raw HTTP/1 messages, ordinary, malformed and ambiguous.
+//! Wire-level tests: the exact bytes that client and server receive for valid, malformed and
+//! ambiguous HTTP/1 messages.
 //!
-//! `records/` holds the cases, written down from HAProxy 3.2; [`format`] says how to read them. The tests
-//! replay each case against lb and want the same bytes, the same connection ends, the same log fields.
+//! `records/` holds the cases, recorded from HAProxy 3.2 in the syntax that [`format`] describes.
+//! The tests replay each case against lb and require the same bytes, connection states and log
+//! fields.
 //!
-//! | environment | effect on `./tests/run --test wire` |
+//! | Variable | Effect on `./tests/run --test wire` |
 //! |---|---|
-//! | `LB_WIRE_RECORD=1` | writes the record anew from haproxy; `=new`: only for cases that have none |
-//! | `LB_WIRE_CASE=text` | runs only the cases whose name contains the text, pending ones too |
-//! | `LB_WIRE_DIFFS=file` | writes the differences of lb into this file |
-//! | `LB_WIRE_MUTANTS=number` | with `--ignored`: how many mutated cases haproxy and lb are compared on (500) |
-//! | `LB_WIRE_SEED=number` | chance begins here; without it, at the time |
-//! | `LB_PROGRAM=path` | takes this lb instead of the one just built |
-//! | `HAPROXY_PROGRAM=path` | takes this haproxy instead of that of `tests/oracle` |
+//! | `LB_WIRE_RECORD=1` | Re-records all cases from HAProxy; `=new` records only those without a recording |
+//! | `LB_WIRE_CASE=text` | Runs only the cases whose name contains the text, including pending ones |
+//! | `LB_WIRE_DIFFS=file` | Writes lb's differences to this file |
+//! | `LB_WIRE_MUTANTS=number` | With `--ignored`: number of mutated cases to compare (default 500) |
+//! | `LB_WIRE_SEED=number` | Random seed (default: derived from the clock) |
+//! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
+//! | `HAPROXY_PROGRAM=path` | HAProxy binary to use, instead of the one from `tests/oracle` |
 //!
-//! `pending.txt` names the cases that lb does not match yet. A case that is not named there must match. The name `%B` there
-//! says that the byte counts of log lines are not compared yet.
+//! `pending.txt` lists the cases that lb does not match yet; all others must match. The entry `%B`
+//! excludes the byte counts in log lines from the comparison.
 
 mod case;
 mod format;
@@ -31,20 +33,21 @@ use play::Program;
 use records::Records;
 use std::{collections::HashSet, env, path::PathBuf};
 
-/// HAProxy 3.2, or what `HAPROXY_PROGRAM` names.
+/// Returns the path of HAProxy 3.2, or the binary named by `HAPROXY_PROGRAM`.
 fn oracle() -> Option<PathBuf> {
     env::var_os("HAPROXY_PROGRAM").map(PathBuf::from).or_else(|| debian::HAPROXY.require())
 }
 
-/// The program under test, or what `LB_PROGRAM` names.
+/// Returns the path of the lb under test, which `LB_PROGRAM` can override.
 fn lb() -> PathBuf {
     crate::lb().into()
 }
 
-/// Cases in which haproxy's answer depends on how much of the request its first read finds: the record has one of two.
+/// Cases with two possible outcomes on HAProxy, depending on how much of the request its first read
+/// returns. Only one is recorded.
 const RACES: [&str; 3] = ["client-resets-in-body", "limit-chunk-extension", "limit-trailers"];
 
-/// How often haproxy may try again to do what the record says.
+/// Maximum number of retries for HAProxy to match the recording.
 const ROUNDS: usize = 5;
 
 fn switch(name: &str) -> bool {
@@ -92,7 +95,7 @@ fn haproxy_still_gives_the_record() {
         records.write(&results, &version);
         return;
     }
-    // Where two things happen at once haproxy itself takes now the one first, now the other.
+    // Retry the mismatches, because HAProxy handles simultaneous events in either order.
     for _ in 0..ROUNDS {
         let report = report::Report::new(Side::Oracle, records.cases(), &results, true);
         let matching: HashSet<&str> = report.matching().collect();

@@ -1,7 +1,8 @@
-//! New cases made out of the old by chance, to find what the record does not hold yet.
+//! Randomly mutates recorded cases to find behaviour that the recordings do not cover yet.
 //!
-//! Each is played by haproxy first; what becomes of it there is what lb is to do. The differences are shown as cases that
-//! can be put into the record as they are. A case that haproxy does not treat alike twice is left out.
+//! Each mutant runs on HAProxy first, and lb must produce the same outcome. Differences are printed
+//! as cases that can be pasted into a record file. A mutant whose outcome on HAProxy is not
+//! reproducible is discarded.
 
 use crate::wire::{
     case::{Act, Block, Case, Side},
@@ -19,12 +20,12 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-/// How many cases one process is given: each takes a listener and a server.
+/// Number of cases per proxy process. Each needs a listener and a server.
 const BATCH: usize = 200;
-/// How long nothing may happen until a case is over.
+/// Idle time after which a case is considered finished.
 const QUIET: Duration = Duration::from_millis(400);
 
-/// What is put in somewhere.
+/// Byte sequences that mutations insert.
 const PIECES: [&[u8]; 42] = [
     b"\r",
     b"\n",
@@ -70,13 +71,14 @@ const PIECES: [&[u8]; 42] = [
     b"http://a",
 ];
 
-/// Where chance begins: `LB_WIRE_SEED`, or the time.
+/// Returns the random seed: `LB_WIRE_SEED`, or one derived from the clock.
 pub(crate) fn seed() -> u64 {
     let time = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(1, |d| d.subsec_nanos().into());
     env::var("LB_WIRE_SEED").ok().and_then(|text| text.parse().ok()).unwrap_or_else(time)
 }
 
-/// Makes `number` cases and plays them; what haproxy and `lb` did differently.
+/// Generates and runs `number` mutants, and returns a report of those on which HAProxy and `lb`
+/// differ.
 pub(crate) fn differences(records: &Records, haproxy: &Path, lb: &Path, number: usize, seed: u64) -> String {
     println!("LB_WIRE_SEED={seed}");
     let simple = |case: &&Case| case.config == "plain" && matches!(case.client[..], [Act::Send(_)]);
@@ -116,12 +118,13 @@ fn record(cases: &mut [Case], results: &Results) {
     }
 }
 
-/// Keeps the cases whose recorded outcome passes.
+/// Retains the cases whose recorded outcome satisfies `wanted`.
 fn keep(cases: &mut Vec<Case>, wanted: impl Fn(&str, &Outcome) -> bool) {
     cases.retain(|case| case.record.as_ref().is_some_and(|(_, outcome)| wanted(&case.name, outcome)));
 }
 
-/// One case of the stock with one to three changes, to what the client or what the server sends.
+/// Returns a random case from `stock` with one to three mutations to the client's or the server's
+/// data.
 fn mutant(chance: &mut Chance, stock: &[&Case], number: usize) -> Case {
     let mut case = (*stock[chance.below(stock.len())]).clone();
     case.doc = vec![format!("Made of {}.", case.name)];
@@ -142,7 +145,7 @@ fn mutant(chance: &mut Chance, stock: &[&Case], number: usize) -> Case {
     case
 }
 
-/// Changes some bytes.
+/// Applies one random deletion, replacement, duplication or insertion.
 fn change(chance: &mut Chance, bytes: &mut Vec<u8>) {
     let at = chance.below(bytes.len() + 1);
     let piece = PIECES[chance.below(PIECES.len())];
@@ -160,7 +163,7 @@ fn change(chance: &mut Chance, bytes: &mut Vec<u8>) {
     }
 }
 
-/// Numbers by chance, the same for the same seed (xorshift).
+/// A seeded xorshift pseudo-random number generator.
 struct Chance(u64);
 
 impl Chance {

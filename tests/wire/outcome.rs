@@ -1,16 +1,16 @@
-//! What became of a case: what both sides heard, and what was logged.
+//! The outcome of a case: the data that each side received and the log lines.
 
 use lb_harness::{HttpLog, escape};
 use std::fmt;
 
 pub(crate) use lb_harness::{End, Heard};
 
-/// All that is compared.
+/// Everything that is compared for one case.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct Outcome {
-    /// What the client heard.
+    /// Data received by the client.
     pub(crate) client: Heard,
-    /// What the server heard, one per connection, in the order in which they came.
+    /// Data received by the server on each connection, in accept order.
     pub(crate) servers: Vec<Heard>,
     /// One entry for each request that was logged.
     pub(crate) log: Vec<Log>,
@@ -21,18 +21,18 @@ pub(crate) struct Outcome {
 pub(crate) struct Log {
     /// Name of the server, or `<NOSRV>`.
     pub(crate) server: String,
-    /// Status.
+    /// HTTP status code.
     pub(crate) status: String,
     /// Bytes sent to the client.
     pub(crate) bytes: String,
-    /// The four letters of the termination state.
+    /// The four-character termination state.
     pub(crate) termination: String,
     /// The request line as logged.
     pub(crate) request: String,
 }
 
 impl Log {
-    /// Takes the compared fields out of a log line.
+    /// Extracts the compared fields from a log line.
     pub(crate) fn new(line: HttpLog) -> Self {
         let HttpLog { server, status, bytes, termination, request, .. } = line;
         Self { server, status, bytes, termination, request: escape::encode(request.as_bytes()) }
@@ -47,13 +47,13 @@ impl fmt::Display for Log {
 }
 
 impl Outcome {
-    /// The same, the byte counts of log lines left out.
+    /// Returns a copy with the byte counts in log lines masked.
     pub(crate) fn without_log_bytes(&self) -> Self {
         let log = self.log.iter().map(|log| Log { bytes: "*".into(), ..log.clone() }).collect();
         Self { log, ..self.clone() }
     }
 
-    /// The outcome as the lines of the record.
+    /// Formats the outcome as lines of a record file.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         heard("client", &self.client, &mut lines);

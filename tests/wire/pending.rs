@@ -3,14 +3,14 @@
 use crate::wire::records::{self, Records};
 use std::collections::BTreeSet;
 
-/// The entry of `pending.txt` that says: byte counts of log lines are not compared yet, in any case.
+/// Entry in `pending.txt` that excludes the byte counts in log lines from all comparisons.
 const LOG_BYTES: &str = "%B";
 
-/// What `pending.txt` names, one case a line; `#` begins a comment.
+/// Case names from `pending.txt`, one per line. `#` starts a comment.
 pub(crate) struct Pending(BTreeSet<String>);
 
 impl Pending {
-    /// Reads the list; a name of no case is an error, so that the list can't rot.
+    /// Reads the list. Panics on an unknown case name, so that stale entries are noticed.
     pub(crate) fn load(records: &Records) -> Self {
         let text = std::fs::read_to_string(records::path("pending.txt")).expect("tests/wire/pending.txt");
         let names = text.lines().map(|line| line.split('#').next().unwrap_or_default().trim());
@@ -24,12 +24,12 @@ impl Pending {
         Self(names)
     }
 
-    /// Whether the byte counts of log lines are left out.
+    /// Returns whether the byte counts in log lines are excluded from the comparison.
     pub(crate) fn log_bytes(&self) -> bool {
         self.contains(LOG_BYTES)
     }
 
-    /// Whether lb may still differ.
+    /// Returns whether lb is still allowed to differ in the case `name`.
     pub(crate) fn contains(&self, name: &str) -> bool {
         self.0.contains(name)
     }

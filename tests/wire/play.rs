@@ -1,4 +1,5 @@
-//! Playing cases against a program: one process for each configuration, one proxy section for each case.
+//! Replays cases against a proxy, with one process per configuration and one proxy section per
+//! case.
 
 use crate::wire::{
     case::{Act, Case, PAUSE, Side},
@@ -23,21 +24,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// What became of each case, by its name, or why it could not be played.
+/// Each case's outcome, or the reason it could not run, by case name.
 pub(crate) type Results = BTreeMap<String, Result<Outcome, String>>;
 
-/// How many cases are played at the same time.
+/// Number of cases that run concurrently.
 const AT_ONCE: usize = 24;
-/// How long a case may take to become what the record says.
+/// Timeout for a case to reach its recorded outcome.
 const LIMIT: Duration = Duration::from_secs(4);
-/// The same for a case that is not expected to.
+/// Shorter timeout for a pending case, which is not expected to match.
 const PENDING_LIMIT: Duration = Duration::from_millis(1200);
-/// How long nothing more may happen behind what the record says.
+/// Extra time to wait for unexpected data once the recorded outcome is reached.
 const SETTLE: Duration = Duration::from_millis(60);
-/// How long nothing may happen until a case that is recorded is over: longer than any timeout of the configurations.
+/// Idle time that ends a case while recording. Longer than any timeout in the configurations.
 pub(crate) const RECORD_QUIET: Duration = Duration::from_millis(1200);
 
-/// The version that `haproxy -v` names, up to the first dash.
+/// Returns the version printed by `haproxy -v`, up to the first dash.
 pub(crate) fn haproxy_version(program: &Path) -> io::Result<String> {
     let output = Command::new(program).arg("-v").output()?;
     let text = String::from_utf8_lossy(&output.stdout);
@@ -45,18 +46,18 @@ pub(crate) fn haproxy_version(program: &Path) -> io::Result<String> {
     Ok(version.unwrap_or("?").to_owned())
 }
 
-/// A program that is to play cases.
+/// A proxy binary to replay cases against.
 pub(crate) struct Program<'a> {
-    /// Which of the two outcomes of a case it is measured by.
+    /// Selects which of a case's expected outcomes applies.
     pub(crate) side: Side,
-    /// Where it is.
+    /// Path of the binary.
     pub(crate) path: &'a Path,
-    /// How long nothing may happen until a case without an outcome to expect is over.
+    /// Idle time that ends a case with no expected outcome.
     pub(crate) quiet: Duration,
 }
 
 impl Program<'_> {
-    /// Plays the cases; `pending` says which are not expected to match.
+    /// Replays the cases. `pending` identifies those that are not expected to match.
     pub(crate) fn play(&self, records: &Records, cases: &[&Case], pending: &dyn Fn(&str) -> bool) -> Results {
         let mut by_config: BTreeMap<&str, Vec<&Case>> = BTreeMap::new();
         for case in cases {
@@ -78,7 +79,7 @@ impl Program<'_> {
     }
 }
 
-/// One running program with the servers behind it.
+/// A running proxy and the scripted servers for its cases.
 struct Stage<'a> {
     program: &'a Program<'a>,
     cases: &'a [&'a Case],
@@ -134,13 +135,14 @@ impl<'a> Stage<'a> {
         results
     }
 
-    /// Plays one case up to the end of the client; what was logged is added later.
+    /// Runs one case until its client finishes. Log lines are added later.
     fn play_one(&self, index: usize, case: &Case) -> io::Result<Outcome> {
         let server = self.servers[index].lock().unwrap().take().ok_or(io::ErrorKind::NotFound)?;
         let client = Client::connect(self.fronts[index])?;
         let mut player = Player { client: Some(client), heard: Heard::default(), awaited: 0 };
         for act in &case.client {
-            // A pause separates two reads of the proxy, so it begins only when the proxy has caught up.
+            // A pause must separate two reads by the proxy, so first wait until it has processed
+            // the earlier data.
             if matches!((act, self.program.side), (Act::Pause, Side::Lb)) {
                 lb_harness::wait_until_idle(self.proxy.pid());
             }
@@ -160,13 +162,14 @@ impl<'a> Stage<'a> {
             None => quiet(self.program.quiet, now),
         };
         drop(player);
-        // The client is gone before the server goes, so that the log says so where a request was still running.
+        // Close the client well before the server, so that an unfinished request is logged as a
+        // client abort.
         thread::sleep(SETTLE);
         drop(server);
         Ok(Outcome { client: seen.0, servers: seen.1, log: Vec::new() })
     }
 
-    /// Adds to each result what was logged for its case.
+    /// Adds each case's log lines to its result.
     fn add_logs(&self, results: &mut Results) {
         let logs = || {
             let mut logs: BTreeMap<String, Vec<Log>> = BTreeMap::new();
@@ -193,14 +196,14 @@ impl<'a> Stage<'a> {
     }
 }
 
-/// A server connection that the proxy gave up: the kernel makes it a reset if bytes were still unread, which is
-/// chance, and means nothing to a server.
+/// Treats a reset of a server connection as a close. The kernel sends a reset if data was still
+/// unread, which depends on timing and is irrelevant to a server.
 fn abandoned(heard: Heard) -> Heard {
     let end = if heard.end == End::Reset { End::Closed } else { heard.end };
     Heard { end, ..heard }
 }
 
-/// A long message with its chunks made one: where a long body is cut is a matter of buffers.
+/// Joins the chunks of a long message, since their boundaries depend on buffer sizes.
 fn joined(heard: Heard) -> Heard {
     const LONG: usize = 16 << 10;
     let head = framing::head_len(&heard.bytes).filter(|_| heard.bytes.len() > LONG);
@@ -210,7 +213,7 @@ fn joined(heard: Heard) -> Heard {
     Heard { bytes, end: heard.end }
 }
 
-/// The script of a case's server.
+/// Builds the server script for a case.
 fn script(case: &Case) -> Script {
     if case.server.is_empty() {
         return Script::answer(ORDINARY);
@@ -220,7 +223,8 @@ fn script(case: &Case) -> Script {
     Script { exchanges: case.server.iter().map(exchange).collect() }
 }
 
-/// Waits until a value has not changed for a while, for at most a few times as long; the value.
+/// Polls a value until it has been unchanged for `time`, or for at most five times as long, and
+/// returns it.
 fn quiet<T: PartialEq>(time: Duration, now: impl Fn() -> T) -> T {
     let (start, mut since, mut value) = (Instant::now(), Instant::now(), now());
     while since.elapsed() < time && start.elapsed() < 5 * time {
@@ -233,7 +237,7 @@ fn quiet<T: PartialEq>(time: Duration, now: impl Fn() -> T) -> T {
     value
 }
 
-/// The client of a case.
+/// Runs the client actions of a case.
 struct Player {
     client: Option<Client>,
     heard: Heard,
@@ -241,7 +245,8 @@ struct Player {
 }
 
 impl Player {
-    /// Does one thing; a write that fails is no error, since the other side may have closed.
+    /// Performs one action. Write errors are ignored, because the proxy may have closed the
+    /// connection.
     fn act(&mut self, act: &Act, limit: Duration) {
         let Some(client) = &self.client else { return };
         match act {

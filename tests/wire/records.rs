@@ -1,4 +1,4 @@
-//! The record as a whole: `records/*.txt` and `configs/*.cfg`.
+//! Loads and saves the recordings (`records/*.txt`) and their configurations (`configs/*.cfg`).
 
 use crate::wire::{
     case::Case,
@@ -11,19 +11,19 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// All cases and the configurations that they name.
+/// All cases and the configurations that they use.
 pub(crate) struct Records {
     files: Vec<File>,
     configs: BTreeMap<String, String>,
 }
 
-/// A file or folder of `tests/wire/`.
+/// Returns the path of `name` under `tests/wire/`.
 pub(crate) fn path(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wire").join(name)
 }
 
 impl Records {
-    /// Reads all files, in the order of their names.
+    /// Loads all record files and configurations.
     pub(crate) fn load() -> Self {
         let files: Vec<File> = listed("records", "txt")
             .map(|(path, text)| format::parse(path, &text).unwrap_or_else(|why| panic!("{why}")))
@@ -37,28 +37,28 @@ impl Records {
         Self { files, configs }
     }
 
-    /// The files, in the order of their names.
+    /// Returns the record files, sorted by name.
     pub(crate) fn files(&self) -> &[File] {
         &self.files
     }
 
-    /// All cases, in order.
+    /// Returns all cases, in file order.
     pub(crate) fn cases(&self) -> impl Iterator<Item = &Case> {
         self.files.iter().flat_map(|file| &file.cases)
     }
 
-    /// The cases that `LB_WIRE_CASE` chooses; without it, all.
+    /// Returns the cases selected by `LB_WIRE_CASE`, or all of them if it is unset.
     pub(crate) fn chosen(&self) -> Vec<&Case> {
         let text = env::var("LB_WIRE_CASE").unwrap_or_default();
         self.cases().filter(|case| case.name.contains(&text)).collect()
     }
 
-    /// The text of `configs/NAME.cfg`.
+    /// Returns the contents of `configs/NAME.cfg`.
     pub(crate) fn config(&self, name: &str) -> Option<&str> {
         self.configs.get(name).map(String::as_str)
     }
 
-    /// Drops what was recorded for the chosen cases.
+    /// Discards the recorded outcomes of the selected cases.
     pub(crate) fn forget(&mut self) {
         let text = env::var("LB_WIRE_CASE").unwrap_or_default();
         for case in self.files.iter_mut().flat_map(|file| &mut file.cases) {
@@ -68,7 +68,7 @@ impl Records {
         }
     }
 
-    /// Takes these results as the record and writes the files.
+    /// Stores `results` as the recorded outcomes and rewrites the files.
     pub(crate) fn write(&mut self, results: &Results, version: &str) {
         for file in &mut self.files {
             for case in &mut file.cases {
@@ -83,7 +83,8 @@ impl Records {
     }
 }
 
-/// The files of a folder with this ending, and their texts, by name.
+/// Returns the path and contents of each file in a directory with the given extension, sorted by
+/// name.
 fn listed(folder: &str, ending: &str) -> impl Iterator<Item = (PathBuf, String)> {
     let folder = fs::read_dir(path(folder)).expect("the folders of tests/wire");
     let mut paths: Vec<PathBuf> = folder.flatten().map(|entry| entry.path()).collect();

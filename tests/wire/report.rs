@@ -1,4 +1,4 @@
-//! What matched and what did not, for people.
+//! Human-readable comparison of results with the recordings.
 
 use crate::wire::{
     case::{Case, Side},
@@ -7,14 +7,14 @@ use crate::wire::{
 };
 use std::fmt::Write;
 
-/// The comparison of results with the record.
+/// Each case that ran, with its difference from the recording, if any.
 pub(crate) struct Report<'a> {
     rows: Vec<(&'a Case, Option<String>)>,
 }
 
 impl<'a> Report<'a> {
-    /// Compares; cases that were not played are left out. Without `log_bytes`, the byte counts of log lines are not
-    /// looked at.
+    /// Compares the results with the recordings, omitting cases that did not run. Byte counts in
+    /// log lines are only compared if `log_bytes` is set.
     pub(crate) fn new(
         side: Side,
         cases: impl IntoIterator<Item = &'a Case>,
@@ -36,23 +36,24 @@ impl<'a> Report<'a> {
         Self { rows: cases.into_iter().filter_map(row).collect() }
     }
 
-    /// The names of the cases that match.
+    /// Returns the names of the matching cases.
     pub(crate) fn matching(&self) -> impl Iterator<Item = &str> {
         self.rows.iter().filter(|(_, diff)| diff.is_none()).map(|(case, _)| case.name.as_str())
     }
 
-    /// How many match, in one line.
+    /// Returns a one-line count of the matching cases.
     pub(crate) fn summary(&self) -> String {
         format!("{} of {} cases match the record", self.matching().count(), self.rows.len())
     }
 
-    /// The differences of the cases that `wanted` wants: `-` lines are the record's, `+` lines are what was seen.
+    /// Formats the differences of the cases selected by `wanted`. `-` lines are recorded and `+`
+    /// lines are observed.
     pub(crate) fn text(&self, wanted: impl Fn(&str) -> bool) -> String {
         let mut text = String::new();
         let mut last = "";
         for (case, diff) in &self.rows {
             if let Some(diff) = diff.as_ref().filter(|_| wanted(&case.name)) {
-                // What befell a whole configuration is said once.
+                // Print an error that affects a whole configuration only once.
                 let shown = if diff == last && diff.starts_with("configs/") { "(the same)\n" } else { diff };
                 let _ = writeln!(text, "== {} ({}): {}\n{shown}", case.name, case.config, case.doc.join(" "));
                 last = diff;
@@ -62,7 +63,7 @@ impl<'a> Report<'a> {
     }
 }
 
-/// The lines that differ, those in common at either end left out.
+/// Returns the differing lines, without the common prefix and suffix.
 fn difference(expect: &Outcome, got: &Outcome) -> String {
     let (expect, got) = (expect.lines(), got.lines());
     let before = expect.iter().zip(&got).take_while(|(a, b)| a == b).count();

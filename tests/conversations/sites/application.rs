@@ -5,7 +5,7 @@ use crate::support::message::{Message, response};
 use std::collections::{HashMap, HashSet};
 use std::sync::{Condvar, Mutex};
 
-/// Ways in which a personal page forbids sharing.
+/// Sets of response headers that each forbid caching a personal page for other users.
 pub(super) const PERSONAL: &[&str] = &[
     "Cache-Control: private, max-age=600\n",
     "Cache-Control: no-store\n",
@@ -20,7 +20,7 @@ pub(super) const PERSONAL: &[&str] = &[
 
 #[derive(Default)]
 pub(super) struct Application {
-    /// Requests per target, which tell a cache hit from a miss.
+    /// Request count per target, used to distinguish cache hits from misses.
     serials: Mutex<HashMap<String, usize>>,
     /// Targets of the long polls that are being held.
     polls: Mutex<HashSet<String>>,

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 
 pub(super) const USERS: [&str; 2] = ["alice", "bob"];
 
-/// Rules that may stand anywhere. None of them lets a request bypass a later rule.
+/// Rules that can be placed in any position. None of them lets a request bypass a later rule.
 const RULES: &[&str] = &[
     "http-request set-var(txn.user) req.cook(user)",
     "http-request set-var(sess.last) path",
@@ -31,9 +31,9 @@ pub(super) struct Design {
     pub(super) has_tls: bool,
     verify: &'static str,
     server_options: String,
-    /// The user who may see `/members`, per epoch.
+    /// The user allowed to access `/members`, before and after the reload.
     pub(super) member: [&'static str; 2],
-    /// Lines of the frontend and of the backend, per epoch.
+    /// Frontend and backend lines, before and after the reload.
     rules: [[Vec<String>; 2]; 2],
 }
 
@@ -50,8 +50,9 @@ impl Design {
         Self { has_tls: !verify.is_empty(), verify, server_options, member, rules }
     }
 
-    /// Returns whether the frontend compresses what the backend caches. HAProxy then stores nothing
-    /// that it compresses, while lb stores the uncompressed response (see `tests/versions.md`).
+    /// Returns whether the frontend compresses responses that the backend caches. HAProxy then
+    /// caches nothing that it compresses, while lb stores the uncompressed response (see
+    /// `tests/versions.md`).
     pub(super) fn caches_behind_compression(&self, epoch: usize) -> bool {
         let [front, back] = &self.rules[epoch];
         front.iter().any(|line| line == "filter compression")
@@ -120,7 +121,8 @@ fn rules(chance: &mut Chance, member: &str, has_certificates: bool) -> [Vec<Stri
         let section = chance.below(2);
         insert(chance, section, line);
     }
-    // A hit in the frontend never reaches a backend, so the cache is in the section of the guard or after it.
+    // A cache hit in the frontend never reaches the backend, so put the cache in the same section
+    // as the access rule or a later one.
     let guard_section = usize::from(!sections[0].iter().any(|line| line.contains("/members")));
     let (section, has_cache, has_compression) =
         (chance.of(&[guard_section, 1]), !chance.once_in(4), chance.once_in(2));

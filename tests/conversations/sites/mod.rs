@@ -18,7 +18,7 @@ use script::Script;
 
 const SITES_PER_BATCH: usize = 50;
 const CONVERSATIONS_PER_SITE: usize = 5;
-/// Limit on the failures that are printed in full.
+/// Maximum number of failures printed in full.
 const MAX_REPORTS: usize = 4;
 
 #[test]
@@ -55,7 +55,7 @@ fn random_configurations_behave_as_on_haproxy_and_leak_nothing() {
         if suspects.is_empty() {
             continue;
         }
-        // A difference that timing caused does not happen twice.
+        // Run them again to rule out differences caused by timing.
         let [expected, actual] = play_both(&mut stages, &designs, &suspects);
         for ((script, expected), actual) in suspects.iter().zip(expected).zip(actual) {
             if let Some(text) = expected.difference(&actual) {

@@ -10,7 +10,7 @@ use lb_harness::eventually;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// Conversations that run at the same time.
+/// Number of conversations that run concurrently.
 const THREADS: usize = 4;
 /// Headers that depend on timing or on how a body is framed.
 const IGNORED_HEADERS: [&str; 3] = ["age", "content-length", "transfer-encoding"];
@@ -37,8 +37,8 @@ impl Transcript {
 }
 
 impl Stage {
-    /// Plays `scripts`. `is_lb` adds requests whose results HAProxy does not share, because lb keeps
-    /// connections, caches and tables across a reload; those are only checked for leaks.
+    /// Runs `scripts`. `is_lb` adds requests that cannot be compared with HAProxy, because only lb
+    /// keeps connections, caches and tables across a reload; those are only checked for leaks.
     pub(super) fn play(&mut self, designs: &[Design], scripts: &[Script], is_lb: bool) -> Vec<Transcript> {
         let application = Arc::new(Application::default());
         let handler = Arc::clone(&application);
@@ -101,7 +101,7 @@ struct Conversation<'a> {
     design: &'a Design,
     address: SocketAddr,
     application: &'a Application,
-    /// Per visitor.
+    /// TLS client settings of each visitor.
     tls: [Option<Tls>; 3],
     connections: [Option<Connection>; 3],
     transcript: Transcript,
@@ -123,7 +123,7 @@ impl Conversation<'_> {
         }
     }
 
-    /// Repeats the requests of before the reload, on the same connections and for the same URLs.
+    /// Repeats the requests made before the reload, on the same connections and for the same URLs.
     fn revisit(&mut self) {
         for step in self.script.steps[0].iter().filter(|step| !step.overlaps) {
             for response in self.send(step, 0) {

@@ -20,7 +20,7 @@ pub(super) struct Step {
 
 pub(super) struct Script {
     pub(super) site: usize,
-    /// Per visitor.
+    /// Whether each visitor uses HTTP/2.
     pub(super) uses_http2: [bool; 3],
     /// The requests before and after the reload.
     pub(super) steps: [Vec<Step>; 2],
