@@ -1,34 +1,35 @@
-//! Cases as text, and what was seen as text.
+//! Reads and writes the text format of health check cases and their recorded results.
 
 use super::peer::{Peer, Step};
 use lb_harness::escape;
 use std::net::SocketAddr;
 
-/// Most lines that are kept of one case.
+/// Maximum number of log lines recorded per case.
 const LINES: usize = 24;
 
-/// A backend, what its server answers, and what must be seen of it.
+/// A backend configuration, the scripted behaviour of its server, and the expected results.
 #[derive(Debug, Default)]
 pub(crate) struct Case {
     pub(crate) name: String,
     config: Vec<String>,
-    /// What the server's line says beside its address.
+    /// Extra arguments for the `server` line.
     server: String,
-    /// What the server does on its first connection, its second, ...; the last holds for all others.
+    /// Server script for each successive connection. The last one is used for all further
+    /// connections.
     pub(crate) connections: Vec<Vec<Step>>,
     pub(crate) expected: Seen,
 }
 
-/// What a program did in a case.
+/// Observed behaviour of the proxy in one case.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Seen {
-    /// What it sent on its first connection; none: that is not told.
+    /// Bytes sent on the first connection, or `None` if they are not compared.
     pub(crate) sent: Option<String>,
-    /// What it logged of it, in order.
+    /// Log lines about the case's backend, in order.
     pub(crate) lines: Vec<String>,
 }
 
-/// Reads the cases of a file.
+/// Parses the cases in a case file.
 pub(crate) fn read(text: &str) -> Result<Vec<Case>, String> {
     let mut cases: Vec<Case> = Vec::new();
     for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
@@ -60,7 +61,7 @@ pub(crate) fn read(text: &str) -> Result<Vec<Case>, String> {
     Ok(cases)
 }
 
-/// The file's text with what was seen in place of what was expected.
+/// Returns the case file `text` with its expected results replaced by `seen`.
 pub(crate) fn write(text: &str, seen: &[Seen]) -> String {
     let mut out: Vec<String> = Vec::new();
     let mut seen = seen.iter();
@@ -92,7 +93,7 @@ pub(crate) fn write(text: &str, seen: &[Seen]) -> String {
 }
 
 impl Case {
-    /// Its section, as number `index`.
+    /// Returns the case's `backend` section, named `b<index>`.
     pub(crate) fn backend(&self, index: usize, server: SocketAddr) -> String {
         let mut text = format!("backend b{index}\n");
         let mut own = false;
@@ -110,13 +111,13 @@ impl Case {
         text
     }
 
-    /// What there is to compare.
+    /// Returns the normalised results to compare with the recording.
     pub(crate) fn seen(&self, peer: &Peer, lines: Vec<String>, recording: bool) -> Seen {
         let plain = |text: String| {
             text.replace(&peer.addr().port().to_string(), "PORT").replace(&peer.addr().ip().to_string(), "IP")
         };
         let first = peer.first().map(|bytes| plain(escape::encode(&timeless(bytes))));
-        // Where a check is made again and again, only so much is looked at.
+        // A repeating check logs indefinitely, so compare only a prefix of the log.
         let most = if recording { LINES } else { self.expected.lines.len().max(1) };
         let lines = lines.into_iter().map(plain).take(most).collect();
         let told = if recording { self.connections.len() == 1 } else { self.expected.sent.is_some() };
@@ -124,7 +125,7 @@ impl Case {
     }
 }
 
-/// The messages of each backend, without what differs from run to run.
+/// Groups log messages by backend and removes the parts that vary between runs.
 pub(crate) fn sorted(messages: &[String], backends: usize) -> Vec<Vec<String>> {
     let mut lines = vec![Vec::new(); backends];
     for message in messages {
@@ -141,7 +142,8 @@ pub(crate) fn sorted(messages: &[String], backends: usize) -> Vec<Vec<String>> {
     lines
 }
 
-/// Without what differs from run to run: the time in a TLS hello, the port that a PROXY header is from.
+/// Masks the bytes that vary between runs: the TLS ClientHello timestamp and the PROXY header's
+/// source port.
 fn timeless(mut bytes: Vec<u8>) -> Vec<u8> {
     if bytes.starts_with(b"\x16\x03\x00\x00\x79") {
         bytes.iter_mut().skip(11).take(4).for_each(|byte| *byte = 0);
@@ -156,8 +158,8 @@ fn timeless(mut bytes: Vec<u8>) -> Vec<u8> {
     bytes
 }
 
-/// Without the duration of a check, and without an error of some earlier call that haproxy may add where a SOCKS proxy
-/// denies.
+/// Masks the check duration, and removes the stale errno text that HAProxy may append to a SOCKS4
+/// denial.
 fn untimed(text: &str) -> String {
     const MARK: &str = "check duration: ";
     const DENIED: &str = "SOCKS4 Proxy deny the request";

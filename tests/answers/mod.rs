@@ -1,6 +1,6 @@
-//! What health checks ask, and what they make of answers: good ones, wrong ones, cut, endless and binary ones. Each case
-//! was recorded from HAProxy 3.2, which runs again beside lb where `tests/oracle` has fetched it. How cases are written:
-//! `README.md` beside this file.
+//! Tests the requests that health checks send and how they evaluate valid, invalid, truncated,
+//! endless and binary responses. Each case was recorded from HAProxy 3.2, which is also run if
+//! `tests/oracle` has fetched it. `README.md` in this directory describes the case format.
 
 mod case;
 mod peer;
@@ -15,9 +15,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{env, fs};
 
-/// How long all verdicts of one program may take: far more than they do, since machines that build meanwhile are slow.
+/// Timeout for all check results of one binary. Generous, because the machine may be compiling at
+/// the same time.
 const PATIENCE: Duration = Duration::from_secs(40);
-/// How long nothing must come where nothing is to come.
+/// Extra time to wait in order to catch unexpected log lines.
 const SILENCE: Duration = Duration::from_millis(500);
 
 const GLOBAL: &str = "global
@@ -68,13 +69,15 @@ fn sequences() -> Done {
     judge("sequences.txt")
 }
 
-/// Cases that lb does not match yet, by name, one a line; `#` begins a remark.
+/// Names of the cases that lb does not pass yet, one per line. `#` starts a comment.
 const PENDING: &str = include_str!("pending.txt");
 
-/// How often haproxy may run a case: that a busy machine held it up says nothing of the record.
+/// Maximum attempts per case on HAProxy, because a delay on a busy machine does not invalidate the
+/// recording.
 const TRIES: usize = 3;
 
-/// Runs the cases of a file on haproxy, if there is one, and on lb; both must see what the file says.
+/// Runs the cases in `file` on HAProxy, if available, and on lb. Both must match the recorded
+/// results.
 fn judge(file: &str) -> Done {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/answers").join(file);
     let text = fs::read_to_string(&path)?;
@@ -104,7 +107,7 @@ fn judge(file: &str) -> Done {
     if wrong.is_empty() { Ok(()) } else { Err(wrong.into()) }
 }
 
-/// The cases in which a program does not do what the file says, each time that it is tried.
+/// Returns the cases that differ from the recording in all `tries` attempts.
 fn unexpected<'a>(
     program: &Path,
     mut cases: Vec<&'a Case>,
@@ -122,7 +125,7 @@ fn unexpected<'a>(
     Ok(wrong)
 }
 
-/// What one program asks and says in all cases.
+/// Runs all cases on one binary and returns the check requests and log lines of each.
 fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Seen>, Box<dyn Error>> {
     let syslog = Syslog::start()?;
     let front = loopback::free_port()?;
@@ -138,7 +141,7 @@ fn run(program: &Path, cases: &[&Case]) -> Result<Vec<Seen>, Box<dyn Error>> {
         peers.push(peer);
     }
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // HAProxy is never idle while it polls for the rest of a SOCKS4 reply.
+    // Pauses only wait for lb to become idle: HAProxy busy-polls for the rest of a SOCKS4 reply.
     let _ = pid.set((program == Path::new(crate::lb())).then(|| proxy.pid()));
     let lines = || case::sorted(&syslog.lines(), cases.len());
     let recording = env::var_os("LB_RECORD").is_some();

@@ -1,4 +1,4 @@
-//! A server that answers checks as a case says.
+//! A scripted server that responds to health checks.
 
 use super::Case;
 use lb_harness::loopback;
@@ -9,31 +9,32 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// A short pause: what comes before and after it is read apart.
+/// Length of a pause, enough for the proxy to read the data before and after it separately.
 const PAUSE: Duration = Duration::from_millis(60);
-/// How long a connection is kept at most.
+/// Read timeout, after which an idle connection is closed.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// What the server does next.
+/// One step of the server's script.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// Reads until it has these bytes; without any: once.
+    /// Reads until these bytes have arrived, or reads once if they are empty.
     Read(Vec<u8>),
     Write(Vec<u8>),
-    /// Ends its side.
+    /// Shuts down the write side.
     End,
-    /// Ends all with a reset.
+    /// Closes the connection with a TCP reset.
     Reset,
     Pause,
-    /// Takes no connection.
+    /// Refuses all connections.
     Refuse,
 }
 
-/// The running server. Its thread waits for connections to the end of the process.
+/// A running scripted server. Its thread accepts connections until the process exits.
 pub(crate) struct Peer {
     addr: SocketAddr,
     first: Arc<Mutex<Option<Vec<u8>>>>,
-    /// One that refuses keeps its port by not listening.
+    /// Bound socket that does not listen, so that the port stays reserved and connections are
+    /// refused.
     _kept: Option<Socket>,
 }
 
@@ -65,13 +66,13 @@ impl Peer {
         self.addr
     }
 
-    /// What came on the first connection; none: there was no connection.
+    /// Returns the bytes received on the first connection, or `None` if there was no connection.
     pub(crate) fn first(&self) -> Option<Vec<u8>> {
         self.first.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
-/// Goes through the steps, then reads until the other side has ended.
+/// Runs the steps, then reads until the proxy closes the connection.
 fn serve(
     mut stream: TcpStream,
     steps: &[Step],

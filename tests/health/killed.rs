@@ -1,5 +1,4 @@
-//! A server that is killed under load and comes back: what clients notice, what the log says, and how it is taken in
-//! again.
+//! Kills and restarts a server under load, and checks client errors, log messages and slow start.
 
 use super::{Done, programs};
 use lb_harness::{Launch, Syslog, ask, eventually, loopback};
@@ -14,9 +13,9 @@ use std::thread;
 use std::time::Duration;
 use tokio_util::sync::CancellationToken;
 
-/// Clients at once.
+/// Number of concurrent clients.
 const CLIENTS: usize = 4;
-/// How long the log may keep one waiting.
+/// Timeout for log messages and request progress.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
@@ -25,7 +24,7 @@ fn clients_notice_no_more_than_haproxys_do() -> Done {
     let theirs = haproxy.map(|haproxy| run(&haproxy)).transpose()?;
     let ours = run(&lb)?;
     println!("haproxy {theirs:?}\nlb {ours:?}");
-    // A request that runs on the server when it is killed is lost: one of each client.
+    // Requests in flight on the killed server fail: at most one per client.
     let allowed = theirs.as_ref().map_or(0, |theirs| theirs.errors) + CLIENTS;
     let Outcome { errors, requests, .. } = ours;
     assert!(errors <= allowed, "{errors} of {requests} requests failed, where {allowed} may");
@@ -33,21 +32,22 @@ fn clients_notice_no_more_than_haproxys_do() -> Done {
         assert_eq!(ours.lines, theirs.lines);
     }
     for outcome in theirs.iter().chain([&ours]) {
-        // A sixteenth of its weight is a seventeenth of all at first.
+        // Slow start begins at 1/16 of the server's weight, which is 1/17 of all requests.
         assert!(outcome.back * 6 < outcome.other, "it came back at once: {outcome:?}");
     }
     Ok(())
 }
 
-/// What came of one run.
+/// Results of one run.
 #[derive(Debug)]
 struct Outcome {
-    /// Requests without a good answer, of so many.
+    /// Number of failed requests.
     errors: usize,
     requests: usize,
-    /// Lines about the server, without what differs from run to run.
+    /// Normalised log lines about the server.
     lines: Vec<String>,
-    /// Requests to it after it came back, and to the other one meanwhile.
+    /// Requests served by the restarted server. `other` counts the second server over the same
+    /// period.
     back: usize,
     other: usize,
 }
@@ -115,7 +115,7 @@ fn run(program: &Path) -> Result<Outcome, Box<dyn Error>> {
     Ok(Outcome { errors: errors.load(SeqCst), requests: requests.load(SeqCst), lines, back, other: others })
 }
 
-/// A line without its numbers of milliseconds and sessions, and without what the network happened to say.
+/// Strips the variable parts of a log line: durations, session counts and the socket error.
 fn constant(line: &str) -> String {
     let end = line.find(". ").unwrap_or(line.len());
     let (head, tail) = line.split_at(end);
@@ -127,7 +127,7 @@ fn constant(line: &str) -> String {
     format!("{head}{tail}")
 }
 
-/// A web server that can be killed: its connections are reset, and nobody listens any more.
+/// An HTTP server that can be killed, which closes its connections and listener.
 struct Web {
     addr: SocketAddr,
     state: Arc<State>,
@@ -137,7 +137,7 @@ struct Web {
 struct State {
     stopped: AtomicBool,
     served: AtomicUsize,
-    /// Its connections by their numbers.
+    /// Open connections, keyed by accept order.
     open: Mutex<HashMap<usize, TcpStream>>,
 }
 
@@ -164,14 +164,14 @@ impl Web {
         Ok(Self { addr, state })
     }
 
-    /// Requests of clients so far.
+    /// Returns the number of client requests served, excluding health checks.
     fn served(&self) -> usize {
         self.state.served.load(SeqCst)
     }
 
     fn kill(&self) {
         self.state.stopped.store(true, SeqCst);
-        // Wakes the thread, which then sees that it is over.
+        // Wake the accept thread so that it notices the stop flag.
         let _ = TcpStream::connect(self.addr);
         for (_, stream) in self.state.open.lock().unwrap_or_else(PoisonError::into_inner).drain() {
             let _ = stream.shutdown(std::net::Shutdown::Both);

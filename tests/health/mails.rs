@@ -1,4 +1,4 @@
-//! Mails about servers that go down and come up, to an SMTP server of the test's own.
+//! Email alerts about server state changes, sent to a mock SMTP server.
 
 use super::{Done, programs};
 use lb_harness::{Launch, eventually, loopback};
@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// How long a mail may take to come.
+/// Timeout for an email to arrive.
 const PATIENCE: Duration = Duration::from_secs(20);
 
 #[test]
@@ -27,11 +27,11 @@ fn mails_are_haproxys() -> Done {
     Ok(())
 }
 
-/// What a client said in the dialogue of the first mail.
+/// Returns the lines that the proxy sent in the SMTP session of its first alert.
 fn run(program: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     let sink = Sink::start()?;
     let front = loopback::free_port()?;
-    // Nobody listens there.
+    // Nothing listens on the server's port, so its check fails.
     let config = format!(
         "mailers m\n timeout mail 5s\n mailer one {}\n\
          defaults\n mode tcp\n balance roundrobin\n timeout connect 1s\n timeout client 1s\n timeout server 1s\n\
@@ -52,7 +52,7 @@ fn run(program: &Path) -> Result<Vec<String>, Box<dyn Error>> {
     Ok(lines.iter().map(|line| constant(line)).collect())
 }
 
-/// A line without dates and durations.
+/// Masks dates and durations in a line.
 fn constant(line: &str) -> String {
     if line.starts_with("Date: ") {
         return "Date: NOW".into();
@@ -65,7 +65,7 @@ fn constant(line: &str) -> String {
     }
 }
 
-/// Takes mails, and keeps what it is told.
+/// A mock SMTP server that records every line it receives.
 struct Sink {
     addr: SocketAddr,
     lines: Arc<Mutex<Vec<String>>>,
@@ -76,7 +76,7 @@ impl Sink {
         let listener = TcpListener::bind((loopback::own_address(), 0))?;
         let (addr, lines) = (listener.local_addr()?, Arc::default());
         let kept = Arc::clone(&lines);
-        // It waits for connections to the end of the process.
+        // The thread accepts connections until the process exits.
         thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(serve(stream, &kept))));
         Ok(Self { addr, lines })
     }

@@ -1,4 +1,5 @@
-//! Many servers that are checked: what that costs, and how it is spread over the interval.
+//! Measures the CPU cost of checking many servers and how evenly the checks are spread over the
+//! interval.
 
 use super::{Done, programs};
 use lb_harness::cpu::Usage;
@@ -11,14 +12,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Time between two checks of a server.
+/// Interval between checks of one server.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// Parts of the interval that are looked at.
+/// Number of histogram buckets per check interval.
 const PARTS: usize = 20;
 
 #[test]
 fn a_few_hundred() -> Done {
-    // So little takes but a few ticks of the clock: what is asked is that it is nothing like as much again.
+    // This load takes only a few clock ticks, so the bound is loose and catches only gross
+    // regressions.
     let (ours, theirs) = compare(300, 2)?;
     assert!(
         ours.cpu <= theirs.cpu * 3 + Duration::from_millis(150),
@@ -41,16 +43,16 @@ fn five_thousand() -> Done {
     Ok(())
 }
 
-/// What checks cost, and what came of them.
+/// CPU time and check statistics of one run.
 #[derive(Debug)]
 struct Found {
     cpu: Duration,
     checks: usize,
-    /// The part of the interval with the most checks, over the mean.
+    /// Ratio of the busiest bucket's check count to the mean.
     peak: f64,
 }
 
-/// lb, and haproxy; lb alone counts as both.
+/// Measures lb and HAProxy and returns both results. Without HAProxy, lb is measured twice.
 fn compare(servers: usize, intervals: u32) -> Result<(Found, Found), Box<dyn Error>> {
     let (haproxy, lb) = programs();
     let theirs = measure(haproxy.as_deref().unwrap_or(&lb), servers, intervals)?;
@@ -67,7 +69,7 @@ fn measure(program: &Path, servers: usize, intervals: u32) -> Result<Found, Box<
     let at = listener.local_addr()?;
     let times = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&times);
-    // It waits for connections to the end of the process.
+    // The thread accepts connections until the process exits.
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             seen.lock().unwrap_or_else(PoisonError::into_inner).push(Instant::now());
@@ -87,7 +89,7 @@ fn measure(program: &Path, servers: usize, intervals: u32) -> Result<Found, Box<
         config.push_str(&format!(" server s{server} {at} check\n"));
     }
     let proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // The first interval has the start in it.
+    // Skip the first interval, which includes startup.
     thread::sleep(INTERVAL);
     let (from, before) = (Instant::now(), Usage::of_tree(proxy.pid())?);
     thread::sleep(INTERVAL * intervals);

@@ -1,5 +1,6 @@
-//! Health checks at work, beside HAProxy 3.2 where it is there: a server that is killed under load, mails
-//! about it, and many servers that are checked. The plain run takes small doses; `just health` the whole.
+//! Health check tests, compared with HAProxy 3.2 if available: a server killed under load, email
+//! alerts, and large numbers of checked servers. The default run uses small sizes; `just health`
+//! uses the full ones.
 
 mod killed;
 mod mails;
@@ -11,7 +12,7 @@ use std::path::PathBuf;
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// haproxy, and why there is none; then lb.
+/// Returns the paths of HAProxy, if installed, and lb.
 fn programs() -> (Option<PathBuf>, PathBuf) {
     (debian::HAPROXY.require(), PathBuf::from(crate::lb()))
 }

@@ -1,7 +1,8 @@
-//! Many names over three name servers that lose, delay, cut, forge and reorder what they say: every server gets its own
-//! name's address, follows it when it moves, and takes none from a stranger.
+//! Resolves many names through three DNS servers that drop, delay, corrupt, forge and reorder
+//! responses. Every server must get its own name's address, follow changes and ignore spoofed
+//! responses.
 //!
-//! The plain run asks for a few names; `just names` for a thousand.
+//! The default run uses a few names; `just names` uses a thousand.
 
 mod wrong;
 
@@ -14,10 +15,11 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long all names may take: far more than they do, since machines that build meanwhile are slow.
+/// Timeout for resolving all names. Generous, because the machine may be compiling at the same
+/// time.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Where forged answers lead.
+/// The address in forged responses.
 const STRANGER: IpAddr = IpAddr::V4(Ipv4Addr::new(127, 66, 66, 66));
 
 type Done = Result<(), Box<dyn Error>>;
@@ -33,13 +35,14 @@ fn a_thousand_names_are_followed() -> Done {
     follow(1000)
 }
 
-/// The address of a name after it has moved so many times.
+/// Returns the address of a name after `moves` address changes.
 fn address(name: usize, moves: u8) -> IpAddr {
     let [.., high, low] = name.to_be_bytes();
     Ipv4Addr::new(127, 10 + moves, high, low).into()
 }
 
-/// What one of the name servers does about a name: no name is told by all of them alike, and each is told by one at least.
+/// Returns one DNS server's reply for a name. The three servers behave differently for each name,
+/// and at least one responds correctly.
 fn manner(server: usize, name: usize, truth: IpAddr) -> Say {
     let forged = vec![STRANGER];
     let truth = Say::Addresses(vec![truth]);
@@ -57,7 +60,7 @@ fn manner(server: usize, name: usize, truth: IpAddr) -> Say {
             0 => Say::Late(some_time, truth.into()),
             1 => Say::ForgedId(forged, truth.into()),
             2 => Say::Stranger(forged, truth.into()),
-            // The same again: the second answers nothing.
+            // A duplicate response, which matches no pending query.
             _ => Say::All(vec![truth.clone(), truth]),
         },
     }
@@ -109,8 +112,9 @@ fn follow(names: usize) -> Done {
     Ok(())
 }
 
-/// Addresses of hosts that come with the records of a service are taken at once, followed when they change, and asked for
-/// when they come no more. haproxy does the same, where it is installed.
+/// Addresses in the additional section of an SRV response are used directly and updated when they
+/// change. A target without one is resolved separately. Also runs against HAProxy if it is
+/// installed.
 #[test]
 fn hosts_of_services_come_with_their_addresses() -> Done {
     for program in debian::HAPROXY.require().into_iter().chain([crate::lb().into()]) {
@@ -152,7 +156,7 @@ fn located(program: &Path) -> Done {
     assert_eq!((server.asked("h1.test"), server.asked("h2.test")), (0, 0), "nobody need ask");
     server.srv("_web._tcp.test", Say::Located(services.clone(), hosts(3, 4)));
     at(&[3, 4])?;
-    // One that the answer leaves out is asked for.
+    // A target missing from the additional section is resolved with its own query.
     server.a("h2.test", Say::Addresses(vec![ip(6)]));
     server.srv("_web._tcp.test", Say::Located(services, vec![("h1.test".to_owned(), ip(5))]));
     at(&[5, 6])?;
@@ -160,7 +164,7 @@ fn located(program: &Path) -> Done {
     Ok(())
 }
 
-/// The servers' addresses, by `show servers state`.
+/// Returns each server's address from `show servers state`.
 fn addresses(socket: &Path) -> std::io::Result<HashMap<String, String>> {
     let mut socket = UnixStream::connect(socket)?;
     socket.write_all(b"show servers state b\n")?;

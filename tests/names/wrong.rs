@@ -1,4 +1,5 @@
-//! Answers that are wrong, cut, too long or binary: a server gets an address from none of them, but where haproxy would.
+//! Invalid, truncated, oversized and garbage DNS responses. lb must not take an address from any
+//! that HAProxy rejects.
 
 use crate::names::{Done, PATIENCE, addresses};
 use lb_harness::{Launch, NameServer, Say, debian, eventually, loopback};
@@ -6,12 +7,12 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::path::Path;
 
-/// The address in all answers.
+/// The address in every response.
 const IP: [u8; 4] = [127, 0, 8, 1];
-/// How often each name is asked for before a verdict.
+/// Number of queries per name to wait for before checking the result.
 const TRIES: usize = 3;
 
-/// A message: flags, counts, and what follows. The id is put in when it is sent.
+/// Builds a DNS message from flags, section counts and raw parts. The server fills in the ID.
 fn message(flags: u16, counts: [u16; 4], parts: &[&[u8]]) -> Vec<u8> {
     let mut out = vec![0, 0];
     out.extend(flags.to_be_bytes());
@@ -20,7 +21,7 @@ fn message(flags: u16, counts: [u16; 4], parts: &[&[u8]]) -> Vec<u8> {
     out
 }
 
-/// A record of the name at the question.
+/// Builds a record whose owner name points to the question.
 fn record(kind: u16, class: u16, data: &[u8], length: usize) -> Vec<u8> {
     owned(&[0xc0, 12], kind, class, data, length)
 }
@@ -35,7 +36,7 @@ fn owned(owner: &[u8], kind: u16, class: u16, data: &[u8], length: usize) -> Vec
     out
 }
 
-/// The question about a name, whose first label is `label`.
+/// Builds the question section for `<label>.test`.
 fn question(label: &str, kind: u16, class: u16) -> Vec<u8> {
     let mut out = vec![label.len() as u8];
     out.extend(label.bytes());
@@ -45,7 +46,7 @@ fn question(label: &str, kind: u16, class: u16) -> Vec<u8> {
     out
 }
 
-/// Answers about the name of a label, each with what is wrong with it.
+/// Returns test responses for `<label>.test`, each with a description of its defect.
 fn answers(label: &str) -> Vec<(String, Vec<u8>)> {
     let asked = question(label, 1, 1);
     let good = record(1, 1, &IP, 4);
@@ -102,7 +103,7 @@ fn answers(label: &str) -> Vec<(String, Vec<u8>)> {
         for length in [12, 40, 500] {
             let mut bytes = vec![byte; length];
             if byte != 0 {
-                // Else it is no answer at all.
+                // Set valid response flags so that the rest of the message is parsed.
                 bytes[2] = 0x81;
                 bytes[3] = 0x80;
             }
@@ -112,12 +113,12 @@ fn answers(label: &str) -> Vec<(String, Vec<u8>)> {
     all
 }
 
-/// Where the first record begins.
+/// Returns the offset of the first record, which follows the header and question.
 fn whole_end(asked: &[u8]) -> u8 {
     (12 + asked.len()) as u8
 }
 
-/// What a program makes of all answers: the server's address by what is wrong.
+/// Serves every test response to `program`. Returns the resulting server address for each defect.
 fn verdicts(program: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> {
     let server = NameServer::start()?;
     let count = answers("n").len();
@@ -145,7 +146,7 @@ fn verdicts(program: &Path) -> Result<BTreeMap<String, String>, Box<dyn Error>> 
         config.push_str(&format!(" server {label} {label}.test:80\n"));
     }
     let _proxy = Launch::new(program).config(&config).listening_on(front).start()?;
-    // A good answer is asked for again only much later.
+    // The valid response (`n0`) is cached, so it is only queried once.
     let asked = |(label, _): &(String, String)| {
         server.asked(&format!("{label}.test")) >= if label == "n0" { 1 } else { TRIES }
     };
@@ -171,7 +172,7 @@ fn wrong_answers_lead_nowhere() -> Done {
         let more: Vec<_> =
             theirs.iter().filter(|(_, ip)| *ip != "-").map(|(what, _)| what.as_str()).collect();
         println!("haproxy believes: {more:?}");
-        // What lb believes, haproxy believes too.
+        // HAProxy accepts every response that lb accepts.
         assert!(believed.iter().all(|what| more.contains(what)), "{more:?}");
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Health checks of a real service: what lb finds out is what haproxy finds out, and that it has ended is noticed.
+//! Runs health checks against a real service: lb's results must match HAProxy's, and lb must detect
+//! when the service stops.
 
 use crate::services::service::Service;
 use crate::services::{Done, PATIENCE};
@@ -8,10 +9,10 @@ use std::fmt::Write as _;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Lines of a backend that say how to check, and what must be found out.
+/// Backend lines that configure a check, and the expected result.
 pub(crate) type Case<'a> = (&'a str, &'a str);
 
-/// A proxy that checks a service in each of these ways, and where its log goes.
+/// Starts a proxy with one checked backend per case, and returns it with its log target.
 fn watch(program: &Path, at: SocketAddr, cases: &[Case<'_>]) -> Result<(Proxy, Syslog), Box<dyn Error>> {
     let (syslog, front) = (Syslog::start()?, loopback::free_port()?);
     let mut config = format!(
@@ -27,7 +28,7 @@ fn watch(program: &Path, at: SocketAddr, cases: &[Case<'_>]) -> Result<(Proxy, S
     Ok((Launch::new(program).config(&config).listening_on(front).start()?, syslog))
 }
 
-/// What the first check of each backend found out, without how long it took.
+/// Returns the result of each backend's first check, without its duration.
 fn verdicts(lines: &[String], count: usize) -> Vec<Option<String>> {
     let verdict = |number: usize| {
         let start = format!("Health check for server b{number}/s ");
@@ -38,8 +39,8 @@ fn verdicts(lines: &[String], count: usize) -> Vec<Option<String>> {
     (0..count).map(verdict).collect()
 }
 
-/// Checks a service with haproxy, where it is installed, and with lb: both find out the same, and what the cases say.
-/// Then the service ends: lb notices.
+/// Checks a service with lb and, if installed, HAProxy. Both must log the same, expected results.
+/// Then stops the service and asserts that lb marks it down.
 pub(crate) fn judge(service: Service, at: SocketAddr, cases: &[Case<'_>]) -> Done {
     let lb = Path::new(crate::lb());
     let all = |lines: &[String]| verdicts(lines, cases.len()).iter().all(Option::is_some);

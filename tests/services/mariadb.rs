@@ -33,7 +33,7 @@ fn mariadb() -> Done {
         .arg(format!("--socket={}", socket.display()))
         .arg(format!("--pid-file={}", folder.path().join("pid").display()))
         .args([format!("--bind-address={}", at.ip()), format!("--port={}", at.port())])
-        // Wrong hands shake often here, which must not lock the proxy out.
+        // Some checks abort the handshake, which must not get the proxy's address blocked.
         .args(["--skip-name-resolve", "--max-connect-errors=100000"])
         .current_dir(folder.path())
         .stdout(Stdio::null())
@@ -46,7 +46,7 @@ fn mariadb() -> Done {
         output(command.args(["-h", &to.ip().to_string(), "-P", &to.port().to_string()]), input)
     };
     assert!(eventually(PATIENCE, || ask(at, "select 1;\n").is_ok()));
-    // The user that checks name: any place, no password, no rights.
+    // The checks log in as `checker`, from any host, without a password or privileges.
     ask(at, "create user 'checker'@'%'; create user 'locked'@'%' identified by 'secret';\n")?;
     {
         let (_lb, fronts) = relay(at, &socket)?;

@@ -1,8 +1,8 @@
-//! Real services behind lb in `mode tcp`: their own clients get through lb what they get directly, and health checks of
-//! their protocols find out what haproxy's find out.
+//! Real services behind lb in `mode tcp`: their clients get the same results through lb as
+//! directly, and protocol health checks give the same results as on HAProxy.
 //!
-//! PostgreSQL, Redis, MariaDB, OpenLDAP and Postfix from Debian's packages; where one is absent its test says so, and fails
-//! only where `LB_DEMAND_TOOLS=1` asks for it.
+//! Uses PostgreSQL, Redis, MariaDB, OpenLDAP and Postfix from Debian packages. A test whose service
+//! is missing is skipped, or fails under `LB_DEMAND_TOOLS=1`.
 
 mod checked;
 mod mariadb;
@@ -20,7 +20,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-/// How long a service may take to answer first, and to end.
+/// Timeout for a service to start, respond or stop.
 const PATIENCE: Duration = Duration::from_secs(30);
 
 type Done = Result<(), Box<dyn Error>>;
@@ -31,7 +31,7 @@ fn absent(missing: String) -> Done {
     Ok(())
 }
 
-/// lb in front of a service, at an address and at a unix socket of it.
+/// Starts lb with two frontends, which forward to the service's TCP address and its Unix socket.
 fn relay(service: SocketAddr, socket: &Path) -> Result<(Proxy, [SocketAddr; 2]), Box<dyn Error>> {
     let fronts = [loopback::free_port()?, loopback::free_port()?];
     let config = format!(
@@ -46,14 +46,14 @@ fn relay(service: SocketAddr, socket: &Path) -> Result<(Proxy, [SocketAddr; 2]),
     Ok((launch.listening_on(fronts[0]).listening_on(fronts[1]).start()?, fronts))
 }
 
-/// What a client prints when it is fed `input`.
+/// Runs a client with `input` on stdin and returns its stdout.
 fn output(command: &mut Command, input: &str) -> Result<Vec<u8>, Box<dyn Error>> {
     let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
     let mut stdin = child.stdin.take().ok_or("no standard input")?;
     let input = input.to_owned();
     let feeder = std::thread::spawn(move || stdin.write_all(input.as_bytes()));
     let done = child.wait_with_output()?;
-    // A client that ends early closes its input.
+    // The write fails if the client exits early.
     let _ = feeder.join();
     if !done.status.success() {
         return Err(format!("{}: {}", done.status, String::from_utf8_lossy(&done.stderr)).into());

@@ -14,11 +14,11 @@ fn openldap() -> Done {
     let Some([slapd]) = debian::require_all([SLAPD]) else { return Ok(()) };
     let folder = tempfile::Builder::new().prefix("lb-ldap-").tempdir()?;
     let (config, at) = (folder.path().join("slapd.conf"), loopback::free_port()?);
-    // A directory without entries: binding to it is all that a check does.
+    // An empty directory is enough, since the check only performs a bind.
     let text =
         format!("include /etc/ldap/schema/core.schema\npidfile {}\n", folder.path().join("pid").display());
     fs::write(&config, text)?;
-    // With a level of debugging it stays in the foreground.
+    // `-d` keeps slapd in the foreground.
     let child = Command::new(slapd)
         .args(["-d", "0", "-h", &format!("ldap://{at}/"), "-f"])
         .arg(&config)

@@ -13,10 +13,10 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 
 const POSTFIX: Tool = Tool { program: "postfix", package: "postfix" };
-/// What runs Postfix's daemons; it stands in no `PATH`.
+/// Path of Postfix's master daemon, which is not in `PATH`.
 const MASTER: &str = "/usr/lib/postfix/sbin/master";
 
-/// A configuration that knows nothing of the machine's own, with its queue in the folder.
+/// Writes a self-contained Postfix configuration with its queue in the given directory.
 fn configure(folder: &Path, at: SocketAddr) -> Result<(), Box<dyn Error>> {
     let postfix = User::from_name("postfix")?.ok_or("no user 'postfix'")?;
     fs::set_permissions(folder, fs::Permissions::from_mode(0o755))?;
@@ -43,7 +43,7 @@ fn configure(folder: &Path, at: SocketAddr) -> Result<(), Box<dyn Error>> {
     Ok(fs::write(folder.join("conf/master.cf"), services)?)
 }
 
-/// A conversation: each answer to a command, its lines joined.
+/// Runs an SMTP session and returns the greeting and the full reply to each command.
 fn talk(to: SocketAddr, commands: &[&str]) -> Result<Vec<String>, Box<dyn Error>> {
     let mut stream = TcpStream::connect(to)?;
     stream.set_read_timeout(Some(PATIENCE))?;

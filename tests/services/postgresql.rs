@@ -10,7 +10,7 @@ use std::process::{Command, Stdio};
 
 const PSQL: Tool = Tool { program: "psql", package: "postgresql" };
 
-/// PostgreSQL's own programs stand in no `PATH`.
+/// Returns the directory of PostgreSQL's server binaries, which is not in `PATH`.
 fn postgres_folder() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?.flatten();
     versions.map(|version| version.path().join("bin")).find(|folder| folder.join("initdb").is_file())

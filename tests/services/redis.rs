@@ -28,7 +28,7 @@ fn redis() -> Done {
     };
     assert!(eventually(PATIENCE, || ask(at, "PING\n").is_ok_and(|said| said == b"PONG\n")));
     let (lb, fronts) = relay(at, &socket)?;
-    // Small exchanges in turns, and answers of a megabyte.
+    // Many small request/response pairs, then a one-megabyte reply.
     let mut input = String::new();
     for number in 0..500 {
         input.push_str(&format!("SET key{number} value{number}\nGET key{number}\n"));

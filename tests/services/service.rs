@@ -1,4 +1,4 @@
-//! A service that a test starts, in a folder of its own.
+//! Helpers for running a service in its own directory.
 
 use crate::services::PATIENCE;
 use lb_harness::eventually;
@@ -9,7 +9,7 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command};
 
-/// A running service, stopped by its pid when dropped.
+/// A running service, stopped with the `stop` signal when dropped.
 pub(crate) struct Service {
     pub(crate) child: Child,
     pub(crate) stop: Signal,
@@ -25,19 +25,20 @@ impl Drop for Service {
     }
 }
 
-/// Whom a service runs as that refuses to run as root; none: whoever runs the test.
+/// Returns the user `name` if the test runs as root, for services that refuse to run as root.
+/// `None` means the current user.
 pub(crate) fn user(name: &str) -> Result<Option<User>, Box<dyn Error>> {
     Ok(if geteuid().is_root() { User::from_name(name)? } else { None })
 }
 
-/// Has a program run as that user.
+/// Makes `command` run as `user`.
 pub(crate) fn run_as(user: Option<&User>, command: &mut Command) {
     if let Some(user) = user {
         command.uid(user.uid.as_raw()).gid(user.gid.as_raw());
     }
 }
 
-/// Gives a folder to that user.
+/// Makes `user` the owner of a directory.
 pub(crate) fn give(user: Option<&User>, folder: &Path) -> Result<(), Box<dyn Error>> {
     match user {
         Some(user) => Ok(std::os::unix::fs::chown(folder, Some(user.uid.as_raw()), Some(user.gid.as_raw()))?),
