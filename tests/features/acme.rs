@@ -1,4 +1,4 @@
-//! ACME against pebble, the test server of Let's Encrypt.
+//! ACME tests against Pebble, Let's Encrypt's test server.
 
 use crate::support::{client::Tls, message::response, origin::Origin, pki::Ca, site::Site, wait_until};
 use lb_harness::debian::Tool;
@@ -12,7 +12,8 @@ const PEBBLE: Tool = Tool { program: "pebble", package: "pebble" };
 pub(crate) const FRONTEND: &str = "frontend f\n bind <0> ssl crt site.pem\n bind <1>\n http-request return content-type text/plain \
     lf-string %[path,field(-1,/)].%[path,field(-1,/),map(virt@acme)] if { path_beg /.well-known/ }\n";
 
-/// A pebble that validates challenges at `site`, and a name server that knows it as `acme.test`.
+/// A Pebble instance that validates challenges against lb, and a DNS server that resolves
+/// `acme.test` to it.
 pub(crate) struct Pebble {
     process: Proxy,
     pub(crate) dns: NameServer,
@@ -169,6 +170,7 @@ fn renewal_information_can_bring_an_order_forward() {
     site.write("site.pem", format!("# acme: http://{at}/dir a.test\n{pem}"));
     site.start(&format!("acme ca\n directory http://{at}/dir\n map virt@acme\ncrt-store\n load crt site.pem acme ca domains a.test\n{FRONTEND}"));
     wait_until("the start of an order", || !server.requests("/nonce").is_empty());
-    // The key identifier "key", and the serial number with the sign byte of DER.
+    // The ARI certificate ID: the key identifier "key" and the serial number with its DER sign
+    // byte.
     assert_eq!(server.requests("/ari")[0].target, "/ari/a2V5.AIc");
 }

@@ -5,7 +5,8 @@ use crate::support::{client::get, message::response, origin::Origin, site::Site}
 const CACHE: &str = "cache c\n total-max-size 8\n max-object-size 1000000\n max-age 600\n process-vary on\n";
 const GZIP: [(&str, &str); 1] = [("accept-encoding", "gzip")];
 
-/// Starts a caching proxy before an origin that answers with the headers that `x-answer` lists.
+/// Starts a caching proxy in front of an origin that responds with the headers listed in the
+/// request's `x-answer`.
 fn site(rules: &str, body: String) -> (Site, Origin) {
     let origin = Origin::start(move |request| {
         let headers = request.header("x-answer").unwrap_or("Cache-Control: max-age=600").replace('|', "\n");

@@ -1,4 +1,4 @@
-//! Service discovery with responses that real registries give only under rare conditions.
+//! Service discovery with responses that real registries only send in rare conditions.
 
 use crate::support::{message::response, origin::Origin, site::Site, wait_until};
 use serde_json::{Value, json};

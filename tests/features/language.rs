@@ -1,4 +1,4 @@
-//! Keywords and formats that must mean what they mean in HAProxy, and limits of a configuration.
+//! Keywords and formats that must behave as in HAProxy, and configuration limits.
 
 use crate::support::client::{Connection, Tls, get};
 use crate::support::{message::response, origin::Origin, pki::Ca, site::Site, wait_until};

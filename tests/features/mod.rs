@@ -1,4 +1,4 @@
-//! Features in combination, as clients and outside services see them.
+//! Black-box tests of features in combination, from the viewpoint of clients and external services.
 
 mod acme;
 mod admission;

@@ -1,4 +1,4 @@
-//! What operators see and rely on while traffic runs: counters, dumps, peers and systemd.
+//! Operational features under traffic: counters, dumps, peers and systemd notification.
 
 use crate::support::{TIMEOUT, client::get, site::Site, wait_until};
 use std::io::Write;
@@ -79,7 +79,7 @@ fn peers_that_restart_together_learn_from_the_third() {
     let pid = nix::unistd::Pid::from_raw(
         info.lines().find_map(|line| line.strip_prefix("Pid: ")).unwrap().parse().unwrap(),
     );
-    // The restarted peers meet each other first, and neither has anything to teach.
+    // The restarted peers connect to each other first, and neither has any entries to send.
     nix::sys::signal::kill(pid, nix::sys::signal::SIGSTOP).unwrap();
     peers[1].start("frontend f\n bind <0>");
     peers[2].start(&config(2));

@@ -75,7 +75,8 @@ fn an_ip_address_is_verified_but_not_sent_as_sni() {
     wait_until("the unverified server", || site.servers("wrong") == ["n.0"]);
 }
 
-/// Writes the files of an OpenTelemetry filter that exports to `url`, and returns its line.
+/// Writes the configuration files of an OpenTelemetry filter that exports to `url`, and returns its
+/// `filter` line.
 pub(crate) fn tracing(site: &Site, url: &str) -> String {
     site.write(
         "otel.cfg",

@@ -1,5 +1,5 @@
-//! Every feature that touches files or names, as the package runs lb: `-W`, `chroot`, `user`, and a
-//! working directory that the worker cannot write. Needs root.
+//! Tests every feature that uses files or DNS in the packaged setup: `-W`, `chroot`, `user`, and a
+//! working directory that the worker cannot write to. Needs root.
 
 use crate::features::acme::{FRONTEND, Pebble, served};
 use crate::features::outbound::{instances, tracing};

@@ -1,4 +1,4 @@
-//! Certificates from an ACME server.
+//! Certificate issuance against a mock ACME server.
 
 pub(crate) mod server;
 
@@ -10,7 +10,7 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::path::Path;
 
-/// Who has signed the certificate that clients get.
+/// Returns the issuer name of the certificate served at `at`.
 fn issuer(at: SocketAddr) -> Result<String, Box<dyn Error>> {
     let stream = named("www.site.test").connect(at)?;
     let certificate = stream.ssl().peer_certificate().ok_or("no certificate")?;
@@ -18,7 +18,8 @@ fn issuer(at: SocketAddr) -> Result<String, Box<dyn Error>> {
     Ok(issuer.data().to_string()?)
 }
 
-/// A site whose certificate comes from `authority`, which finds the proofs at `http`.
+/// Returns a configuration that orders its certificate from the given ACME server and serves
+/// HTTP-01 challenges on `http`.
 fn site(folder: &Path, authority: SocketAddr, http: SocketAddr, at: SocketAddr, more: &str) -> String {
     let dir = folder.display();
     format!(
@@ -43,7 +44,7 @@ fn an_account_is_tied_to_another_once() -> Done {
     let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
     let steps = || server.state.lock().map(|state| state.steps.clone()).unwrap_or_default();
     assert!(eventually(PATIENCE, || issuer(at).is_ok_and(|name| name == "ca")), "{:?}", steps());
-    // The server takes the same id no second time.
+    // The server accepts each EAB key ID only once, so a renewal must reuse the account.
     let orders = || steps().iter().filter(|step| *step == "/certificate").count();
     assert_eq!(orders(), 1);
     command(&socket, &format!("acme renew {dir}/site.pem"), PATIENCE)?;
@@ -116,7 +117,7 @@ fn a_certificate_comes_from_an_authority_by_itself() -> Done {
     );
     let status = command(&socket, "acme status", PATIENCE)?;
     assert!(status.contains("site.pem\ttest\tScheduled\t"), "{status}");
-    // A reload keeps it, and asks for no other.
+    // A reload keeps the certificate and does not order another.
     let steps = || server.state.lock().map(|state| state.steps.len()).unwrap_or_default();
     let before = steps();
     let changed = config.replace(" http-request return status 200\n", " http-request return status 201\n");
@@ -125,7 +126,7 @@ fn a_certificate_comes_from_an_authority_by_itself() -> Done {
     let is_reloaded = || lb_harness::ask(http, "GET /", &[], "").is_ok_and(|answer| answer.status == 201);
     assert!(eventually(PATIENCE, is_reloaded));
     assert_eq!((issuer()?.as_str(), steps()), ("ca", before));
-    // The key is there for the next start.
+    // The account key is saved for the next start.
     assert!(std::fs::read_to_string(folder.path().join("account.key"))?.contains("PRIVATE KEY"));
     Ok(())
 }

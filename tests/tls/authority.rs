@@ -1,4 +1,4 @@
-//! A throw-away authority, and the certificates that it gives out.
+//! A throwaway CA that issues test certificates.
 
 use openssl::asn1::Asn1Time;
 use openssl::bn::{BigNum, MsbOption};
@@ -12,7 +12,7 @@ use openssl::x509::{X509, X509Builder, X509NameBuilder, X509Req};
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
-/// An authority in a folder of its own, where its certificates are written too.
+/// A test CA and the directory to which it writes certificates.
 pub(crate) struct Authority {
     pub(crate) folder: PathBuf,
     certificate: X509,
@@ -42,7 +42,7 @@ fn begin<T: HasPublic>(name: &str, key: &PKey<T>, days: u32) -> Result<X509Build
 }
 
 impl Authority {
-    /// A new one; its certificate stands in `NAME.crt`.
+    /// Creates a CA and writes its certificate to `<name>.crt`.
     pub(crate) fn new(folder: &Path, name: &str) -> Result<Self, Box<dyn Error>> {
         let key = key()?;
         let mut builder = begin(name, &key, 30)?;
@@ -58,7 +58,7 @@ impl Authority {
         Ok(Self { folder: folder.to_owned(), certificate, key })
     }
 
-    /// Writes its certificate with its key, which `pass` opens, to `FILE.pem`.
+    /// Writes the CA's certificate and its key, encrypted with `pass`, to `<file>.pem`.
     pub(crate) fn write_with_key(&self, file: &str, pass: &str) -> Result<PathBuf, Box<dyn Error>> {
         let key = self.key.private_key_to_pem_pkcs8_passphrase(Cipher::aes_128_cbc(), pass.as_bytes())?;
         let path = self.folder.join(format!("{file}.pem"));
@@ -66,7 +66,7 @@ impl Authority {
         Ok(path)
     }
 
-    /// The chain for the hosts that a request in DER names.
+    /// Signs a DER-encoded CSR for `hosts` and returns the PEM chain.
     pub(crate) fn grant(&self, request: &[u8], hosts: &[String]) -> Result<String, Box<dyn Error>> {
         let request = X509Req::from_der(request)?;
         let key = request.public_key()?;
@@ -85,7 +85,8 @@ impl Authority {
         Ok(String::from_utf8([builder.build().to_pem()?, self.certificate.to_pem()?].concat())?)
     }
 
-    /// Writes a certificate for these hosts with its key to `FILE.pem`; `days`: how long it is good, 0: over already.
+    /// Writes a certificate for `hosts` and its key to `<file>.pem`. It is valid for `days` from
+    /// yesterday, so 0 gives an expired one.
     pub(crate) fn certify(&self, file: &str, hosts: &[&str], days: u32) -> Result<PathBuf, Box<dyn Error>> {
         let key = key()?;
         let mut builder = begin(hosts.first().copied().unwrap_or(file), &key, days)?;

@@ -1,4 +1,4 @@
-//! Certificates that change while clients come, and what is sent beside them.
+//! Runtime certificate updates, OCSP stapling, SCTs and session tickets.
 
 use super::{CLOSING, DEFAULTS, Done, PATIENCE, authority::Authority, client::Client, named, start};
 use base64::Engine;
@@ -11,7 +11,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-/// Starts lb with a socket for commands in `folder`.
+/// Starts lb with a runtime API socket in the given directory, and returns the socket's path too.
 pub(crate) fn commanded(
     folder: &Path,
     global: &str,
@@ -41,7 +41,7 @@ fn a_command_brings_a_new_certificate() -> Done {
     let key = other.find("-----BEGIN PRIVATE").ok_or("no key")?;
     let mixed = format!("{}{}", &new[..new.find("-----BEGIN PRIVATE").ok_or("no key")?], &other[key..]);
     let name = own.display();
-    // A broken one changes nothing.
+    // A certificate with a mismatched key is rejected and changes nothing.
     say(&format!("set ssl cert {name} <<\n{mixed}\n"))?;
     let answer = say(&format!("commit ssl cert {name}"))?;
     assert!(answer.contains("inconsistencies between private key and certificate"), "{answer}");
@@ -51,7 +51,7 @@ fn a_command_brings_a_new_certificate() -> Done {
     let answer = say(&format!("commit ssl cert {name}"))?;
     assert!(answer.contains(&format!("Committing {name}.\nSuccess!")), "{answer}");
     assert_eq!(Client::default().shown(at)?, "new.test");
-    // A connection of before goes on.
+    // A connection opened before the update still works.
     before.write_all(CLOSING.as_bytes())?;
     let mut heard = String::new();
     before.read_to_string(&mut heard)?;
@@ -94,7 +94,7 @@ fn a_server_is_shown_the_new_certificate_and_trusted_by_the_new_authority() -> D
     let client = authority.certify("anna", &["anna"], 9)?;
     let (at, behind) = (loopback::free_port()?, loopback::free_port()?);
     let ca = folder.path().join("ca.crt");
-    // A copy, which the server's line alone names.
+    // Use a copy of the CA file, so that updating it only affects the `server` line.
     let trusted = folder.path().join("trusted.crt");
     std::fs::copy(&ca, &trusted)?;
     let sections = format!(
@@ -124,7 +124,7 @@ fn a_server_is_shown_the_new_certificate_and_trusted_by_the_new_authority() -> D
     Ok(())
 }
 
-/// `signed_certificate_timestamp`.
+/// TLS extension type of `signed_certificate_timestamp`.
 const TIMESTAMPS: u16 = 18;
 
 #[test]
@@ -243,7 +243,7 @@ fn sessions_go_on_at_another_address_with_the_same_ticket_keys() -> Done {
     let (_proxy, socket) = commanded(folder.path(), "", &sections, at)?;
     let resumes = || ask(at, "GET /", &["Connection: close"], "").map(|answer| answer.text() == "1");
     assert!(!resumes()?);
-    // The server gives no other ticket, and the first one stays good.
+    // The server issues no new ticket, and the first one remains valid.
     assert!(resumes()? && resumes()? && resumes()?);
     let move_to = |to: SocketAddr| {
         command(&socket, &format!("set server l/s addr {} port {}", to.ip(), to.port()), PATIENCE)
@@ -255,7 +255,7 @@ fn sessions_go_on_at_another_address_with_the_same_ticket_keys() -> Done {
     Ok(())
 }
 
-/// The responder's address stands in the recorded certificate.
+/// The OCSP responder's address is fixed because it is embedded in the recorded certificate.
 #[test]
 fn responses_are_asked_for() -> Done {
     let folder = tempfile::tempdir()?;

@@ -1,4 +1,4 @@
-//! A client over TLS that asks once.
+//! A TLS client that sends one request per connection.
 
 use openssl::ssl::{SslConnector, SslFiletype, SslMethod, SslStream, SslVerifyMode};
 use std::error::Error;
@@ -7,22 +7,22 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// A client's own settings.
+/// SNI and client certificate for a TLS connection.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Client<'a> {
-    /// The name that it asks for.
+    /// Server name to send as SNI.
     pub(crate) name: Option<&'a str>,
-    /// Its certificate.
+    /// Path of the client certificate and key.
     pub(crate) certificate: Option<&'a Path>,
 }
 
 impl Client<'_> {
-    /// Connects to speak HTTP/1, whatever certificate the proxy shows.
+    /// Connects with ALPN `http/1.1`, without verifying the server's certificate.
     pub(crate) fn connect(self, to: SocketAddr) -> Result<SslStream<TcpStream>, Box<dyn Error>> {
         self.offer(b"\x08http/1.1", to)
     }
 
-    /// The same with other protocols on offer, as ALPN has them.
+    /// Connects, offering `protocols` in ALPN wire format.
     pub(crate) fn offer(
         self,
         protocols: &[u8],
@@ -45,7 +45,7 @@ impl Client<'_> {
         Ok(session.connect("", stream)?)
     }
 
-    /// The whole answer to a request.
+    /// Sends `request` and returns the whole response.
     pub(crate) fn ask(self, to: SocketAddr, request: &str) -> Result<String, Box<dyn Error>> {
         let mut stream = self.connect(to)?;
         stream.write_all(request.as_bytes())?;
@@ -54,7 +54,7 @@ impl Client<'_> {
         Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
-    /// The first name of the certificate that the proxy shows.
+    /// Returns the common name of the certificate that the proxy presents.
     pub(crate) fn shown(self, to: SocketAddr) -> Result<String, Box<dyn Error>> {
         let stream = self.connect(to)?;
         let certificate = stream.ssl().peer_certificate().ok_or("no certificate")?;

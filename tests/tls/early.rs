@@ -1,4 +1,4 @@
-//! Requests that travel with the beginning of a handshake.
+//! TLS 1.3 early data (0-RTT).
 
 use super::certificates::commanded;
 use super::{Authority, Done, PATIENCE};
@@ -6,7 +6,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use lb_harness::{ask, command, loopback};
 
-/// One lb is the client of another: it has what it may send early from the session before.
+/// lb connects to its own TLS frontend and uses the previous session's ticket to send early data.
 #[test]
 fn requests_travel_with_the_handshake() -> Done {
     let folder = tempfile::tempdir()?;
@@ -27,7 +27,7 @@ fn requests_travel_with_the_handshake() -> Done {
     assert_eq!(said()?, "0 0 0 abc");
     assert_eq!(said()?, "1 1 0 abc");
     assert_eq!(said()?, "1 1 0 abc");
-    // Where nothing may come early, the same request comes behind the handshake.
+    // If the listener rejects early data, the request is resent after the handshake.
     command(&socket, &format!("set server l/s addr {} port {}", closed.ip(), closed.port()), PATIENCE)?;
     assert_eq!(said()?, "1 0 0 abc");
     Ok(())

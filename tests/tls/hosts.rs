@@ -1,4 +1,4 @@
-//! Names that servers are asked for where their lines say none.
+//! Automatic SNI (`sni-auto`) for servers without an `sni` option.
 
 use super::certificates::commanded;
 use super::{Authority, Done, PATIENCE};
@@ -21,7 +21,7 @@ fn servers_are_asked_for_the_host_of_a_request() -> Done {
     for (backend, host, status, name) in [
         ("by-default", "SITE.test:8080", 200, "site.test"),
         ("by-default", "site.test", 200, "site.test"),
-        // The certificate must be for the name that was asked for.
+        // The server's certificate must match the SNI that was sent.
         ("by-default", "else.test", 503, ""),
         ("without", "else.test", 200, ""),
         ("said", "else.test", 200, "site.test"),

@@ -1,4 +1,4 @@
-//! Certificates that are made for the names that clients ask for.
+//! Certificates generated on demand for the client's SNI (`generate-certificates`).
 
 use super::{Authority, Client, Done, named, start};
 use lb_harness::loopback;
@@ -7,7 +7,7 @@ use std::error::Error;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 
-/// The number of the certificate that a client gets who believes one authority alone.
+/// Connects to `name`, trusting the given CA file, and returns the certificate's serial number.
 fn believed(authority: &Path, name: &str, at: SocketAddr) -> Result<String, Box<dyn Error>> {
     let mut builder = SslConnector::builder(SslMethod::tls_client())?;
     builder.set_ca_file(authority)?;
@@ -39,7 +39,7 @@ fn names_without_a_certificate_get_one() -> Done {
         assert_eq!(believed(&ca, &name.to_uppercase(), at)?, first, "{name} is made once");
         assert_ne!(believed(&ca, name, strict)?, first, "each line has its own");
     }
-    // One that is there counts first, and what is no name of a host gets the default.
+    // A configured certificate takes precedence, and an invalid host name gets the default one.
     for name in ["own.test", "_a.test", "*.site.test"] {
         assert_eq!(named(name).shown(at)?, "own.test", "{name}");
     }

@@ -1,4 +1,4 @@
-//! TLS on both sides of lb, as clients and servers see it.
+//! Black-box tests of TLS towards both clients and servers.
 
 pub(crate) mod acme;
 pub(crate) mod authority;
@@ -25,7 +25,7 @@ const DEFAULTS: &str =
     "defaults\n mode http\n timeout connect 5s\n timeout client 5s\n timeout server 5s\n retries 0\n";
 const CLOSING: &str = "GET / HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n";
 
-/// Starts lb with `sections` behind the defaults.
+/// Starts lb with the common defaults followed by `sections`.
 fn start(sections: &str, ready: SocketAddr) -> Result<Proxy, Box<dyn Error>> {
     let launch = Launch::server(crate::lb()).config(&format!("{DEFAULTS}{sections}"));
     Ok(launch.listening_on(ready).start()?)
@@ -139,7 +139,7 @@ fn servers_are_who_they_say() -> Done {
             ),
             "503",
         ),
-        // Without a name there is still the authority, and the name of the line.
+        // With an empty SNI, the CA and `verifyhost` are still checked.
         ("nameless", format!("ca-file {} verify required sni req.hdr(x-none)", ca.display()), "200"),
         (
             "stranger",
@@ -250,7 +250,7 @@ fn clear_text_on_a_port_of_tls_is_refused_and_told() -> Done {
     Ok(())
 }
 
-/// Clients that come all at once wait for their turn.
+/// Clients that connect simultaneously are delayed, not rejected.
 #[test]
 fn maxsslrate_holds_for_clients_that_come_together() -> Done {
     let folder = tempfile::tempdir()?;

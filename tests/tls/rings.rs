@@ -1,4 +1,4 @@
-//! Servers of rings that get their lines over TLS.
+//! Rings that forward log messages to their servers over TLS.
 
 use crate::tls::authority::Authority;
 use crate::tls::{CLOSING, Done, PATIENCE, start};

@@ -1,4 +1,4 @@
-//! An ACME server of the tests' own, written from RFC 8555.
+//! A mock ACME server based on RFC 8555.
 
 use crate::tls::authority::Authority;
 use base64::Engine;
@@ -14,36 +14,39 @@ use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::path::Path;
 use std::sync::{Arc, Mutex};
 
-/// A server that gives out certificates for names that are proven at all of `http`, or by records.
+/// An ACME server that issues certificates after validating HTTP-01 on every address in `http`, or
+/// DNS-01 against `records`.
 pub(crate) struct Server {
     pub(crate) at: SocketAddr,
     http: Vec<SocketAddr>,
-    /// Records of names, as a name server would have them.
+    /// TXT records by name, used instead of a DNS server.
     pub(crate) records: Mutex<HashMap<String, String>>,
     authority: Authority,
-    /// The id and the key without which nobody gets an account; each is good for one.
+    /// Key ID and MAC key required for external account binding. They are valid for one account
+    /// only.
     binding: Option<(&'static str, &'static [u8])>,
     pub(crate) state: Mutex<State>,
 }
 
 #[derive(Default)]
 pub(crate) struct State {
-    /// The number that the next message must have.
+    /// The nonce that the next request must carry.
     nonce: u64,
-    /// The print of the account's key.
+    /// JWK thumbprint of the current account's key.
     print: String,
     names: Vec<String>,
     proven: bool,
     chain: Option<String>,
-    /// Prints of the keys of all accounts.
+    /// JWK thumbprints of all accounts.
     pub(crate) accounts: HashSet<String>,
-    /// What was asked for, in order.
+    /// Paths of the requests received, in order.
     pub(crate) steps: Vec<String>,
 }
 
 type Reply = (u16, String, Vec<(&'static str, String)>);
 
-/// The key of the account that `message` is to tie to that of `id`; none: it does not do that.
+/// Verifies an external account binding for `id` and `key`. Returns the bound account key, or
+/// `None` if the binding is invalid.
 fn bound(message: &Value, url: &str, (id, key): (&str, &[u8])) -> Result<Option<Value>, Box<dyn Error>> {
     let text = |name: &str| message[name].as_str().ok_or("no text");
     let (head, payload) = (text("protected")?, text("payload")?);
@@ -112,7 +115,7 @@ impl Server {
         let mut state = self.state.lock().map_err(|_| "poisoned")?;
         let expected = format!("n{}", state.nonce);
         state.nonce += 1;
-        // The first message of all is refused, as if its number were too old.
+        // Always reject the first request with `badNonce`, to exercise the client's retry.
         if head["nonce"] != expected.as_str() || state.nonce == 1 {
             let problem = json!({ "type": "urn:ietf:params:acme:error:badNonce" });
             return Ok((400, problem.to_string(), Vec::new()));
@@ -201,12 +204,12 @@ impl Server {
     }
 }
 
-/// Starts a server that finds pages at all of `http`.
+/// Starts a server that validates HTTP-01 challenges on every address in `http`.
 pub(crate) fn serve(folder: &Path, http: Vec<SocketAddr>) -> Result<Arc<Server>, Box<dyn Error>> {
     serve_members(folder, http, None)
 }
 
-/// Starts a server that gives accounts to those alone who have an id and a key from it.
+/// Starts a server that requires external account binding if `binding` is set.
 pub(crate) fn serve_members(
     folder: &Path,
     http: Vec<SocketAddr>,
