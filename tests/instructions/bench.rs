@@ -1,11 +1,13 @@
-//! User instructions that lb spends on one request, counted by valgrind: `cargo bench --workspace --bench instructions`.
+//! Counts lb's user-space instructions per request with Valgrind:
+//! `cargo bench --workspace --bench instructions`.
 //!
-//! The count hardly depends on the machine and not on what else it does, so a figure that rises is work that was added. Exit status 1 where
-//! one is more than [`SLACK`] above what `recorded.txt` says; `--record` writes today's figures there. Arguments are names of
-//! scenarios; without any, all are counted.
+//! The count barely depends on the machine and not on its load, so an increase means added work.
+//! Exits with status 1 if a count exceeds its value in `recorded.txt` by more than [`SLACK`];
+//! `--record` updates that file. Arguments select scenarios by name; the default is all of them.
 //!
-//! Each scenario runs twice, with [`FEW`] requests and with [`MANY`]; the difference leaves start and stop out. One request follows
-//! the other, so the proxy meets the same events in each run. What the kernel does is not counted.
+//! Each scenario runs twice, with [`FEW`] and [`MANY`] requests, and the difference excludes
+//! startup and shutdown. Requests are sequential, so the proxy handles the same events in every
+//! run. Kernel instructions are not counted.
 
 use lb_harness::{Launch, debian, loopback};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -17,12 +19,12 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How much more than recorded is no regression: compilers and libraries differ a little.
+/// Allowed ratio to the recorded count, since compilers and libraries vary slightly.
 const SLACK: f64 = 1.02;
-/// Requests of both runs.
+/// Number of requests in the short run; `MANY` is that of the long run.
 const FEW: u32 = 500;
 const MANY: u32 = 1500;
-/// No step takes longer, though the proxy is fifty times slower than usual.
+/// Timeout per step, allowing for a fiftyfold slowdown under Valgrind.
 const LIMIT: Duration = Duration::from_secs(60);
 
 const RECORDED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/instructions/recorded.txt");
@@ -32,16 +34,16 @@ const REQUEST: &[u8] = b"GET /index.html HTTP/1.1\r\nHost: www.example.com\r\nUs
     Accept-Language: en-US,en;q=0.5\r\nAccept-Encoding: gzip, deflate, br\r\nCookie: session=0123456789abcdef0123456789abcdef\r\n\
     Cache-Control: max-age=0\r\nReferer: http://www.example.com/\r\n\r\n";
 
-/// What is counted.
+/// A workload whose instructions are counted.
 struct Scenario {
     name: &'static str,
-    /// Lines of `defaults`.
+    /// Lines of the `defaults` section.
     defaults: &'static str,
-    /// Lines of the frontend, each so many times with its number for `N`.
+    /// A frontend rule and the number of copies. `N` in the rule is replaced by the copy's index.
     rules: (&'static str, u32),
-    /// Bytes of an answer's body.
+    /// Response body size in bytes.
     body: usize,
-    /// Each request comes on a connection of its own.
+    /// Whether each request uses a new connection.
     anew: bool,
 }
 
@@ -114,12 +116,12 @@ fn main() -> ExitCode {
     if good { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// All instructions of a proxy that serves so many requests.
+/// Returns the total instructions that lb executes to start, serve `requests` requests and stop.
 fn count(scenario: &Scenario, valgrind: &Path, requests: u32) -> io::Result<u64> {
     let folder = tempfile::tempdir()?;
     let (config, out) = (folder.path().join("haproxy.cfg"), folder.path().join("callgrind"));
     let server = TcpListener::bind("127.0.0.1:0")?;
-    // Nobody reads what is logged: the kernel drops it when the buffer is full.
+    // The log socket is never read; the kernel drops messages once its buffer is full.
     let log = UdpSocket::bind("127.0.0.1:0")?;
     let front = loopback::free_port()?;
     let rules: String = (0..scenario.rules.1)
@@ -153,7 +155,7 @@ fn count(scenario: &Scenario, valgrind: &Path, requests: u32) -> io::Result<u64>
         .ok_or_else(|| io::Error::other("callgrind has counted nothing"))
 }
 
-/// Asks for one answer after the other, and gives them.
+/// Sends requests sequentially, acting as both client and server.
 fn drive(scenario: &Scenario, front: SocketAddr, server: &TcpListener, requests: u32) -> io::Result<()> {
     let body = "x".repeat(scenario.body);
     let answer = format!(
@@ -180,7 +182,7 @@ fn drive(scenario: &Scenario, front: SocketAddr, server: &TcpListener, requests:
     Ok(())
 }
 
-/// Answers the request that comes, on whichever connection.
+/// Waits for a request on any server connection and responds to it.
 fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::Result<()> {
     loop {
         let sources = std::iter::once(server.as_fd()).chain(kept.iter().map(|socket| socket.as_fd()));
@@ -199,7 +201,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
             }
             Some(place) => {
                 let Some(socket) = kept.get_mut(place - 1) else { continue };
-                // Proxies reset connections that they keep no longer.
+                // The proxy resets idle connections that it discards.
                 if !matches!(socket.peek(&mut [0]), Ok(1)) {
                     kept.remove(place - 1);
                     continue;
@@ -212,7 +214,7 @@ fn serve(server: &TcpListener, kept: &mut Vec<TcpStream>, answer: &[u8]) -> io::
     }
 }
 
-/// Reads a head, which ends so, and a body of that length.
+/// Reads a head terminated by `end`, followed by `body` bytes.
 fn hear(socket: &mut TcpStream, end: &[u8], body: usize) -> io::Result<()> {
     let (mut bytes, mut buffer) = (Vec::new(), [0; 16 << 10]);
     loop {

@@ -1,7 +1,9 @@
-//! Time and memory that checking a large file takes, beside haproxy: `cargo bench --workspace --bench load [-- ROUNDS]`.
+//! Compares the CPU time and memory that lb and HAProxy need to check a large configuration:
+//! `cargo bench --workspace --bench load [-- ROUNDS]`.
 //!
-//! The file has 10,000 `use_backend` rules and 10,000 backends of 5 servers. Both programs read it in turns, so that the
-//! machine is the same for both; the least of each is compared. Fails when lb takes more CPU time or memory than haproxy.
+//! The configuration has 10,000 `use_backend` rules and 10,000 backends of 5 servers. The two
+//! binaries alternate so that both see the same machine load, and their minimums are compared.
+//! Fails if lb needs more CPU time or memory than HAProxy.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 use lb_harness::debian;
@@ -12,19 +14,19 @@ use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
 use std::{env, fs};
 
-/// Rules, and backends.
+/// Number of rules and of backends.
 const COUNT: usize = 10_000;
-/// Servers of a backend.
+/// Number of servers per backend.
 const SERVERS: usize = 5;
-/// The first argument of the process that runs one program and tells what it took.
+/// First argument that makes this binary run one proxy and print its resource usage.
 const MEASURE: &str = "measure";
 
-/// What one run took.
+/// Resource usage of one run.
 #[derive(Clone, Copy, Debug)]
 struct Cost {
     /// CPU time, in milliseconds.
     cpu: i64,
-    /// Most memory at once, in KiB.
+    /// Peak resident memory, in KiB.
     memory: i64,
 }
 
@@ -89,7 +91,8 @@ fn configuration() -> String {
     text
 }
 
-/// Has a process of its own run the program, since memory is known of the largest child only.
+/// Runs `program` under a separate helper process, because `getrusage` only reports the peak memory
+/// of the largest child.
 fn measure(program: &Path, file: &Path) -> Cost {
     let done = Command::new(env::current_exe().unwrap()).arg(MEASURE).args([program, file]).output().unwrap();
     assert!(done.status.success(), "{} rejects the file: {done:?}", program.display());

@@ -1,6 +1,7 @@
-//! CPU time per request and memory per connection of lb beside haproxy and nginx: `cargo bench --workspace --bench performance`.
+//! Compares lb's CPU time per request and memory per connection with HAProxy and nginx:
+//! `cargo bench --workspace --bench performance`.
 //!
-//! How it is measured and how to read the table: `README.md` beside this file.
+//! `README.md` in this directory describes the method and the output.
 
 mod drain;
 mod figures;
@@ -24,7 +25,7 @@ use scenario::{Goal, LARGE, Scenario};
 use stand::{Processors, Running, Stand};
 use wrk::Loads;
 
-/// Where the measured programs are.
+/// Paths of the external programs that the benchmark runs.
 struct Programs {
     haproxy: PathBuf,
     nginx: PathBuf,
@@ -67,7 +68,8 @@ fn main() -> ExitCode {
     }
 }
 
-/// Measures and prints every wanted scenario. False when one failed or is far beyond its goal.
+/// Measures and prints every selected scenario. Returns false if one failed or missed its goal by
+/// more than the tolerance.
 fn measure_all(options: &Options, programs: &Programs) -> io::Result<bool> {
     let known = |name: &String| scenario::ALL.iter().any(|scenario| options::means(name, scenario));
     if let Some(unknown) = options.scenarios.iter().find(|name| !known(name)) {
@@ -139,7 +141,8 @@ fn measure(
             let mut rounds = Vec::new();
             let mut names = Vec::new();
             for _ in 0..options.rounds {
-                // Fresh processes: what one has taken for a round it may keep for the next.
+                // Start new processes for each round, because a proxy may retain memory from the
+                // previous one.
                 let proxies = start_all()?;
                 warm_up(&proxies, scenario, &stand, &programs.loads)?;
                 let growth = |(_, proxy): &(_, Running)| idle::growth_per_connection(proxy, scenario);
@@ -151,13 +154,13 @@ fn measure(
     }
 }
 
-/// One second of load that isn't counted: buffers, pools and caches fill.
+/// Applies one second of unmeasured load to fill buffers, pools and caches.
 fn warm_up(proxies: &[(&str, Running)], scenario: &Scenario, stand: &Stand, loads: &Loads) -> io::Result<()> {
     let one = |(_, proxy): &(_, Running)| wrk::run(loads, &stand.folder, scenario, proxy.port, 1).map(|_| ());
     proxies.iter().try_for_each(one)
 }
 
-/// Loads one proxy and takes its CPU time over the load.
+/// Applies load to one proxy and measures its CPU time.
 fn load(
     proxy: &Running,
     scenario: &Scenario,
@@ -170,7 +173,8 @@ fn load(
     let load = wrk::run(loads, &stand.folder, scenario, proxy.port, seconds)?;
     let after = proxy.usage()?;
     let logged = stand.sink.lines() - lines;
-    // The kernel may drop datagrams, but a proxy that logs only now and then would win unfairly.
+    // The kernel may drop some datagrams, but a proxy that skips most log lines would have an
+    // unfair advantage.
     if scenario.logged && logged < load.requests / 2 {
         return Err(io::Error::other(format!("only {logged} log lines for {} requests", load.requests)));
     }

@@ -1,14 +1,15 @@
-//! A web server that throws away what is sent to it, and answers once it has all.
+//! An HTTP server that discards each request body and then responds.
 
 use lb_harness::framing::head_len;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::thread;
 
-/// Starts it on the processor that this thread runs on, until the process ends; gives its port.
+/// Starts the server on the current thread's CPU and returns its port. It runs until the process
+/// exits.
 ///
 /// # Errors
-/// No socket or thread can be had.
+/// Fails if the socket or thread cannot be created.
 pub(crate) fn start() -> io::Result<u16> {
     let listener = TcpListener::bind(("127.0.0.1", 0))?;
     let port = listener.local_addr()?.port();
@@ -20,7 +21,7 @@ pub(crate) fn start() -> io::Result<u16> {
     Ok(port)
 }
 
-/// Serves a connection until its end. Requests must say how long they are.
+/// Serves one connection until EOF. Request bodies must have a `Content-Length`.
 fn serve(mut stream: TcpStream) -> io::Result<()> {
     let mut space = vec![0; 256 * 1024];
     let mut filled = 0;

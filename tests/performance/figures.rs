@@ -1,35 +1,35 @@
-//! Medians, ratios, tables and verdicts.
+//! Computes medians, ratios and verdicts, and prints the result tables.
 
 use std::fmt::{self, Write as _};
 
 use crate::scenario::{Goal, Scenario, TOLERANCE};
 use crate::wrk::Load;
 
-/// One proxy under load for one round.
+/// Measurements of one proxy in one round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Round {
     /// CPU seconds per request.
     pub(crate) cpu: f64,
-    /// The part of them in user mode.
+    /// User-mode CPU seconds per request.
     pub(crate) user: f64,
     /// CPU seconds per second of load: near 1 when the proxy was the bottleneck.
     pub(crate) busy: f64,
-    /// What the load saw.
+    /// Results reported by the load generator.
     pub(crate) load: Load,
 }
 
-/// How lb did against a goal.
+/// lb's result relative to a scenario's goal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Verdict {
-    /// The figure, at or below the goal.
+    /// The result is at or below the goal.
     Met(f64),
-    /// The figure, beyond the goal but within [`TOLERANCE`] of it.
+    /// The result is above the goal but within [`TOLERANCE`].
     Missed(f64),
-    /// The figure, beyond that.
+    /// The result exceeds the goal by more than the tolerance.
     FarBeyond(f64),
-    /// There was no rival to compare with.
+    /// There was no other proxy to compare with.
     NoRival,
-    /// It couldn't be measured.
+    /// The measurement failed.
     Failed,
 }
 
@@ -42,7 +42,7 @@ impl Verdict {
         }
     }
 
-    /// Whether the run may pass with it.
+    /// Returns whether this verdict lets the benchmark pass.
     pub(crate) fn acceptable(self) -> bool {
         !matches!(self, Verdict::FarBeyond(_) | Verdict::Failed)
     }
@@ -60,8 +60,8 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Prints a table of CPU figures. `rounds` holds one value per proxy, in the order of `names`; the first name is
-/// lb's and the second the one that ratios refer to.
+/// Prints a table of CPU results. Each round holds one value per proxy, in the order of `names`: lb
+/// first, then the baseline for the ratios.
 pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Verdict {
     println!(
         "  {:8} {:>10} {:>7} {:>11} {:>6} {:>9} {:>9} {:>6} {:>6}   ratio of each round",
@@ -71,7 +71,8 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
     for (index, name) in names.iter().enumerate() {
         let own = || rounds.iter().filter_map(move |round| round.get(index));
         let of = |value: fn(&Round) -> f64| median(own().map(value).collect());
-        // Each round's ratio is to the rival's run of the same round, so a machine that changes its pace cancels out.
+        // Compare with the baseline's run in the same round, so that changes in machine speed
+        // cancel out.
         let rival = || rounds.iter().filter_map(|round| round.get(1));
         let ratios: Vec<f64> = own().zip(rival()).map(|(own, rival)| own.cpu / rival.cpu).collect();
         let ratio = (!ratios.is_empty()).then(|| median(ratios.clone()));
@@ -98,7 +99,7 @@ pub(crate) fn print_cpu(names: &[&str], rounds: &[Vec<Round>], goal: f64) -> Ver
     verdict
 }
 
-/// Prints a table of bytes per idle connection; shaped as for [`print_cpu`].
+/// Prints a table of bytes per idle connection. The arguments are laid out as for [`print_cpu`].
 pub(crate) fn print_idle(names: &[&str], rounds: &[Vec<f64>], goal: f64) -> Verdict {
     println!("  {:8} {:>16}   of each round", "", "bytes/connection");
     let mut verdict = Verdict::NoRival;
@@ -114,7 +115,7 @@ pub(crate) fn print_idle(names: &[&str], rounds: &[Vec<f64>], goal: f64) -> Verd
     verdict
 }
 
-/// The closing table: every scenario's figure beside its goal.
+/// Formats the summary table with each scenario's result and goal.
 pub(crate) fn summary(verdicts: &[(&Scenario, Verdict)]) -> String {
     let mut table = format!("{:12} {:>8} {:>8}   verdict\n", "scenario", "figure", "goal");
     for (scenario, verdict) in verdicts {
@@ -132,7 +133,7 @@ pub(crate) fn summary(verdicts: &[(&Scenario, Verdict)]) -> String {
     table
 }
 
-/// The middle value; of an even count the mean of the two middle ones. NaN of none.
+/// Returns the median, or NaN if `values` is empty.
 fn median(mut values: Vec<f64>) -> f64 {
     values.sort_by(f64::total_cmp);
     let middle = values.len() / 2;

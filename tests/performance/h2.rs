@@ -1,12 +1,12 @@
-//! A client of HTTP/2 that asks for one page after the other: just enough to leave a connection idle.
+//! A minimal HTTP/2 client that sends sequential requests, for the idle connection scenarios.
 
 use std::io::{self, ErrorKind, Read, Write};
 
-/// Types of frames (RFC 9113 section 6).
+/// Frame types (RFC 9113 section 6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
-/// Flags: a stream's end; the end of its header block; settings that the other side has taken.
+/// Frame flags (RFC 9113 section 6).
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
 const ACK: u8 = 1;
@@ -16,10 +16,11 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// Asks for `path`, as the connection's request of this number from 0 on, and reads the answer, which must have `length` bytes.
+/// Requests `path` and reads the response. `number` is the zero-based index of the request on this
+/// connection.
 ///
 /// # Errors
-/// No 200, or a body of another length.
+/// Fails unless the status is 200 and the body has `length` bytes.
 pub(crate) fn ask(
     stream: &mut (impl Read + Write),
     number: u32,
@@ -27,7 +28,8 @@ pub(crate) fn ask(
     length: usize,
 ) -> io::Result<()> {
     let id = 2 * number + 1;
-    // `GET` and `https` of the static table (RFC 7541 appendix A), then the path and the host as texts.
+    // `GET` and `https` from the HPACK static table (RFC 7541 appendix A), then the path and
+    // authority as literals.
     let mut block = vec![0x82, 0x87];
     for (name, text) in [(4, path), (1, "127.0.0.1")] {
         block.extend([name, text.len() as u8]);
@@ -49,7 +51,7 @@ pub(crate) fn ask(
         stream.read_exact(&mut payload)?;
         match (kind, u32::from_be_bytes([d, e, f, g])) {
             (SETTINGS, _) if flags & ACK == 0 => stream.write_all(&frame(SETTINGS, ACK, 0, &[]))?,
-            // `:status 200` of the static table.
+            // 0x88 is `:status 200` in the HPACK static table.
             (HEADERS, from) if from == id => is_good = payload.contains(&0x88),
             (DATA, from) if from == id => came += payload.len(),
             _ => continue,

@@ -1,4 +1,4 @@
-//! Memory that an idle keep-alive connection holds.
+//! Measures memory per idle keep-alive connection.
 
 use std::io;
 use std::thread;
@@ -7,13 +7,14 @@ use std::time::Duration;
 use crate::scenario::Scenario;
 use crate::stand::{self, Running};
 
-/// Long enough for a proxy to put its buffers back, short beside every timeout of the files.
+/// Time for a proxy to release its buffers. Much shorter than any configured timeout.
 const SETTLE: Duration = Duration::from_millis(500);
 
-/// Bytes by which the proxy's resident memory grows per connection that asked once and stays open.
+/// Returns the growth of the proxy's resident memory, in bytes per connection left idle after one
+/// request.
 ///
 /// # Errors
-/// A connection or its request fails, or was closed meanwhile.
+/// Fails if a connection or request fails, or if a connection is closed during the measurement.
 pub(crate) fn growth_per_connection(proxy: &Running, scenario: &Scenario) -> io::Result<f64> {
     thread::sleep(SETTLE);
     let before = proxy.usage()?.resident;
@@ -25,7 +26,7 @@ pub(crate) fn growth_per_connection(proxy: &Running, scenario: &Scenario) -> io:
     }
     thread::sleep(SETTLE);
     let after = proxy.usage()?.resident;
-    // All of them must still be open, or the figure is that of fewer.
+    // Verify that all connections are still open, or the result would be too low.
     for connection in &mut connections {
         stand::ask(connection, scenario, 1)?;
     }

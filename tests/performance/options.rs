@@ -1,9 +1,9 @@
-//! The command line of the harness.
+//! Command-line options of the benchmark.
 
 use crate::scenario::Scenario;
 use std::path::PathBuf;
 
-/// What `--help` prints.
+/// Text printed by `--help`.
 pub(crate) const USAGE: &str = "\
 cargo bench --workspace --bench performance [-- OPTIONS]
   --scenario NAME    only this one, or with 'h2*' all whose names begin so (may stand several times); --list prints the
@@ -17,31 +17,31 @@ cargo bench --workspace --bench performance [-- OPTIONS]
 /// A proxy to compare with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rival {
-    /// HAProxy 3.2, on the same file as lb.
+    /// HAProxy 3.2, with the same configuration as lb.
     Haproxy,
-    /// nginx, on an own file with equal rules.
+    /// nginx, with an equivalent configuration.
     Nginx,
 }
 
-/// What to measure and how long.
+/// Selection and duration of the measurements.
 #[derive(Debug)]
 pub(crate) struct Options {
-    /// Names of scenarios; none means all.
+    /// Names of the scenarios to run. If empty, all but the HTTP/2 ones run.
     pub(crate) scenarios: Vec<String>,
-    /// How many rounds; at least one.
+    /// Number of rounds, at least one.
     pub(crate) rounds: u32,
     /// Seconds of load per proxy and round; at least one.
     pub(crate) seconds: u32,
     /// The binary to measure.
     pub(crate) subject: PathBuf,
-    /// In the order in which they are printed; never empty.
+    /// Proxies to compare with, in output order. Never empty.
     pub(crate) rivals: Vec<Rival>,
 }
 
-/// What the command line asks for.
+/// The action selected on the command line.
 #[derive(Debug)]
 pub(crate) enum Request {
-    /// Measure.
+    /// Run the benchmark.
     Run(Options),
     /// Print the scenarios' names.
     List,
@@ -49,13 +49,13 @@ pub(crate) enum Request {
     Help,
 }
 
-/// Whether a name of the command line stands for this scenario.
+/// Returns whether a command-line name, which may end in `*`, matches `scenario`.
 pub(crate) fn means(name: &str, scenario: &Scenario) -> bool {
     name.strip_suffix('*').map_or(scenario.name == name, |start| scenario.name.starts_with(start))
 }
 
 impl Options {
-    /// Whether a scenario is to run.
+    /// Returns whether `scenario` is selected.
     pub(crate) fn wants(&self, scenario: &Scenario) -> bool {
         match self.scenarios.is_empty() {
             true => !scenario.is_http2(),
@@ -64,10 +64,10 @@ impl Options {
     }
 }
 
-/// Reads the process's arguments; `subject` is measured unless `--with` names another.
+/// Parses the process's arguments. `subject` is the binary to measure unless `--with` overrides it.
 ///
 /// # Errors
-/// An unknown flag or an unusable value.
+/// Fails on an unknown flag or an invalid value.
 pub(crate) fn parse(subject: PathBuf) -> Result<Request, lexopt::Error> {
     use lexopt::prelude::*;
     let mut options = Options {
@@ -87,7 +87,7 @@ pub(crate) fn parse(subject: PathBuf) -> Result<Request, lexopt::Error> {
             Long("against") => options.rivals = arguments.value()?.parse_with(rivals)?,
             Long("list") => return Ok(Request::List),
             Long("help") | Short('h') => return Ok(Request::Help),
-            // What `cargo bench` adds.
+            // `cargo bench` always passes this flag.
             Long("bench") => {}
             other => return Err(other.unexpected()),
         }

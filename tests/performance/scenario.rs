@@ -1,78 +1,79 @@
-//! The scenarios: one row each.
+//! The table of benchmark scenarios.
 
-/// One thing to measure.
+/// A benchmark workload and its goal.
 #[derive(Debug)]
 pub(crate) struct Scenario {
     /// The name on the command line and in the table.
     pub(crate) name: &'static str,
-    /// What is done, in a few words.
+    /// Short description of the workload.
     pub(crate) what: &'static str,
-    /// The file that haproxy and lb run.
+    /// Configuration for HAProxy and lb.
     pub(crate) haproxy_cfg: &'static str,
-    /// The file that nginx runs; none: it is not compared.
+    /// Configuration for nginx, or `None` to leave nginx out.
     pub(crate) nginx_conf: Option<&'static str>,
     /// The request's path.
     pub(crate) path: &'static str,
-    /// Header lines of each request beside `Host`.
+    /// Request header lines in addition to `Host`.
     pub(crate) headers: &'static [&'static str],
-    /// The length of the body that the web server answers with.
+    /// Response body size in bytes.
     pub(crate) body: usize,
-    /// The program that makes the load.
+    /// The load generator.
     pub(crate) client: Client,
-    /// Whether clients speak TLS.
+    /// Whether clients use TLS.
     pub(crate) tls: bool,
-    /// Whether each request must come out as a log line.
+    /// Whether every request must produce a log line.
     pub(crate) logged: bool,
-    /// What is measured, and what lb must reach.
+    /// The metric and the target that lb must meet.
     pub(crate) goal: Goal,
 }
 
-/// The program that makes the load of a scenario.
+/// A scenario's load generator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Client {
-    /// wrk with [`CONNECTIONS`], by HTTP/1.
+    /// wrk over HTTP/1 with [`CONNECTIONS`] connections.
     Wrk,
-    /// h2load with so many connections, and requests on each at once, by HTTP/2.
+    /// h2load over HTTP/2, with `each` concurrent streams per connection.
     Streams { connections: u32, each: u32 },
-    /// h2load, which fetches one body of [`HUGE`] bytes, or sends such a one.
+    /// h2load downloading or uploading one body of [`HUGE`] bytes.
     Huge { sends: bool },
 }
 
 impl Scenario {
-    /// Whether clients speak HTTP/2. Such scenarios run only where they are asked for.
+    /// Returns whether clients use HTTP/2. Such scenarios only run when selected explicitly.
     pub(crate) fn is_http2(&self) -> bool {
         self.client != Client::Wrk
     }
 
-    /// Connections that are opened and left idle.
+    /// Returns the number of connections to open and leave idle.
     pub(crate) fn idle_connections(&self) -> u32 {
         if self.tls { IDLE_CONNECTIONS.1 } else { IDLE_CONNECTIONS.0 }
     }
 }
 
-/// What a scenario measures, and the bound that lb must keep.
+/// A scenario's metric and lb's upper bound for it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Goal {
-    /// CPU time per request at 64 connections, at most this part of the first rival's.
+    /// Maximum CPU time per request at 64 connections, as a fraction of the baseline proxy's.
     CpuRatio(f64),
-    /// Growth of resident memory per idle connection, at most this many bytes.
+    /// Maximum growth of resident memory per idle connection, in bytes.
     IdleBytes(f64),
 }
 
-/// How far beyond its goal a scenario must be for the run to fail: machines that others use measure roughly.
+/// Factor by which a result may exceed its goal before the run fails, since measurements on shared
+/// machines are noisy.
 pub(crate) const TOLERANCE: f64 = 1.25;
 
-/// Connections that the load keeps open.
+/// Number of connections that the load generator keeps open.
 pub(crate) const CONNECTIONS: u32 = 64;
 
-/// Connections of the scenarios with idle ones: fewer over TLS, where a handshake takes a thousandth of a second on each side,
-/// so that the first does not time out before the last is there.
+/// Number of idle connections without and with TLS. A handshake takes about 1 ms on each side, so
+/// TLS uses fewer to keep the first from timing out before the last is open.
 const IDLE_CONNECTIONS: (u32, u32) = (5000, 1000);
 
-/// The length of the large body.
+/// Size of the large response body, in bytes.
 pub(crate) const LARGE: usize = 100 * 1024;
 
-/// The length of the huge body.
+/// Size of the body in the upload and download scenarios, in bytes.
 pub(crate) const HUGE: u64 = 1 << 30;
 
 const PLAIN: Scenario = Scenario {
@@ -101,7 +102,7 @@ const TLS: Scenario = Scenario {
 
 const ONE_STREAM: Client = Client::Streams { connections: CONNECTIONS, each: 1 };
 
-/// Answered without a server.
+/// HTTP/2 requests that the proxy responds to itself, without a server.
 const H2_OWN: Scenario = Scenario {
     name: "h2-own",
     what: "HTTP/2, 8 connections with 100 streams each, 61-byte body of the proxy's own",
@@ -121,7 +122,7 @@ const H2_OWN_ONE: Scenario = Scenario {
     ..H2_OWN
 };
 
-/// Answered by the web server.
+/// HTTP/2 requests forwarded to the HTTP/1 backend.
 const H2: Scenario = Scenario {
     name: "h2",
     what: "HTTP/2, 8 connections with 100 streams each, to a server of HTTP/1",
@@ -138,7 +139,7 @@ const H2_ONE: Scenario = Scenario {
     ..H2
 };
 
-/// All scenarios, in the order of the table.
+/// All scenarios, in output order.
 pub(crate) const ALL: [Scenario; 22] = [
     PLAIN,
     Scenario {
@@ -228,7 +229,8 @@ pub(crate) const ALL: [Scenario; 22] = [
     Scenario {
         name: "h2-idle",
         what: "5,000 idle connections of HTTP/2 after one request each",
-        // A proxy gives back what many requests at once took while this measures.
+        // Warm up with one stream: memory from many concurrent requests would be released during
+        // the measurement and skew it.
         client: Client::Streams { connections: 1, each: 1 },
         goal: Goal::IdleBytes(3072.0),
         ..H2

@@ -1,4 +1,4 @@
-//! A syslog server that counts datagrams and throws them away.
+//! A syslog server that counts and discards datagrams.
 
 use std::io;
 use std::net::UdpSocket;
@@ -9,16 +9,16 @@ use std::thread;
 /// A thread that reads a UDP socket until the process ends.
 #[derive(Debug)]
 pub(crate) struct Sink {
-    /// Where it listens on 127.0.0.1.
+    /// Listening port on 127.0.0.1.
     pub(crate) port: u16,
     lines: Arc<AtomicU64>,
 }
 
 impl Sink {
-    /// Starts it on the processor that this thread runs on.
+    /// Starts the sink on the current thread's CPU.
     ///
     /// # Errors
-    /// No socket or thread can be had.
+    /// Fails if the socket or thread cannot be created.
     pub(crate) fn start() -> io::Result<Sink> {
         let socket = UdpSocket::bind(("127.0.0.1", 0))?;
         let port = socket.local_addr()?.port();
@@ -35,7 +35,7 @@ impl Sink {
         Ok(Sink { port, lines })
     }
 
-    /// How many datagrams have come. The kernel drops some under load.
+    /// Returns the number of datagrams received. The kernel drops some under load.
     pub(crate) fn lines(&self) -> u64 {
         self.lines.load(Ordering::Relaxed)
     }

@@ -1,4 +1,4 @@
-//! The test stand: a web server, the proxies in front of it, and the processors that each may use.
+//! The benchmark testbed: a web server, the proxies in front of it, and their CPU affinity.
 
 use std::fs;
 use std::io::{self, ErrorKind, Read, Write};
@@ -20,26 +20,27 @@ use crate::scenario::{Client, HUGE, Scenario};
 use crate::sink::Sink;
 use crate::{drain, h2};
 
-/// How long a program may take to listen, and to stop.
+/// Timeout for a process to start listening, respond or stop.
 const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Has all programs use the TLS library's own defaults, and not what the machine prefers.
+/// Environment variable that makes OpenSSL use its built-in defaults instead of the system
+/// configuration.
 pub(crate) const OPENSSL: (&str, &str) = ("OPENSSL_CONF", "/dev/null");
 
-/// The two processors of the measurement.
+/// The two CPUs used by the benchmark.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Processors {
-    /// For the load, the web server, the log sink and this process.
+    /// CPU for the load generator, web server, log sink and this process.
     pub(crate) load: usize,
-    /// For the proxies.
+    /// CPU for the proxies.
     pub(crate) proxy: usize,
 }
 
 impl Processors {
-    /// The first and the last processor that this process may use.
+    /// Selects the first and last CPU in this process's affinity mask.
     ///
     /// # Errors
-    /// There is only one: load and proxy would disturb each other.
+    /// Fails if only one CPU is available, since the load generator and proxy would compete for it.
     pub(crate) fn choose() -> io::Result<Processors> {
         let allowed = sched_getaffinity(Pid::this())?;
         let mut usable = (0..CpuSet::count()).filter(|cpu| allowed.is_set(*cpu).unwrap_or(false));
@@ -50,35 +51,35 @@ impl Processors {
     }
 }
 
-/// Lets this thread, and the processes and threads that it starts from now on, run on one processor only.
+/// Pins this thread, and any threads and processes that it starts later, to one CPU.
 ///
 /// # Errors
-/// The kernel refuses.
+/// Fails if `sched_setaffinity` fails.
 pub(crate) fn run_on(cpu: usize) -> io::Result<()> {
     let mut set = CpuSet::new();
     set.set(cpu)?;
     Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
 }
 
-/// Raises the limit on open files as far as is allowed; the programs started from here inherit it.
+/// Raises the open file limit to the hard limit. Child processes inherit it.
 ///
 /// # Errors
-/// The kernel refuses.
+/// Fails if `getrlimit` or `setrlimit` fails.
 pub(crate) fn raise_file_limit() -> io::Result<()> {
     let (_, hard) = getrlimit(Resource::RLIMIT_NOFILE)?;
     Ok(setrlimit(Resource::RLIMIT_NOFILE, hard, hard)?)
 }
 
-/// A started program that listens on loopback. Dropping it stops it and its children.
+/// A running process that listens on loopback. Dropping it stops the process and its children.
 #[derive(Debug)]
 pub(crate) struct Running {
     child: Child,
-    /// Where it listens on 127.0.0.1.
+    /// Listening port on 127.0.0.1.
     pub(crate) port: u16,
 }
 
 impl Running {
-    /// Starts a program that will listen on a port, and waits until it does.
+    /// Starts a process and waits until it listens on `port`.
     fn start(command: &mut Command, port: u16, error_file: &Path) -> io::Result<Running> {
         let errors = fs::File::create(error_file)?;
         let child = command
@@ -99,31 +100,31 @@ impl Running {
         Ok(running)
     }
 
-    /// What it and its children have used up to now.
+    /// Returns the resource usage of the process and its children.
     ///
     /// # Errors
-    /// It has ended.
+    /// Fails if the process has exited.
     pub(crate) fn usage(&self) -> io::Result<Usage> {
         Usage::of_tree(self.child.id())
     }
 
-    /// Sends the scenario's request once and checks the answer.
+    /// Sends the scenario's request once and checks the response.
     ///
     /// # Errors
-    /// No 200, or a body of another length.
+    /// Fails unless the status is 200 and the body has the expected length.
     pub(crate) fn check(&self, scenario: &Scenario) -> io::Result<()> {
         ask(&mut connect(self.port, scenario)?, scenario, 0)
     }
 }
 
-/// A client's connection, encrypted or not.
+/// A client connection, with or without TLS.
 pub(crate) trait Connection: Read + Write {}
 impl<T: Read + Write> Connection for T {}
 
-/// Connects as the scenario's clients do.
+/// Opens a client connection, using TLS if the scenario does.
 ///
 /// # Errors
-/// The proxy does not listen, or there is no TLS session.
+/// Fails if the connection or TLS handshake fails.
 pub(crate) fn connect(port: u16, scenario: &Scenario) -> io::Result<Box<dyn Connection>> {
     static CONNECTOR: OnceLock<SslConnector> = OnceLock::new();
     let stream = TcpStream::connect(("127.0.0.1", port))?;
@@ -145,10 +146,11 @@ pub(crate) fn connect(port: u16, scenario: &Scenario) -> io::Result<Box<dyn Conn
     Ok(Box::new(connector.connect("127.0.0.1", stream).map_err(io::Error::other)?))
 }
 
-/// One request on an open connection, which has had `before` of them. The answer is read to its end and must be the web server's.
+/// Sends the scenario's request on a connection that has carried `before` requests, and reads the
+/// whole response.
 ///
 /// # Errors
-/// No 200, or a body of another length.
+/// Fails unless the status is 200 and the body has the expected length.
 pub(crate) fn ask(stream: &mut impl Connection, scenario: &Scenario, before: u32) -> io::Result<()> {
     if scenario.is_http2() {
         return h2::ask(stream, before, "/", scenario.body);
@@ -195,25 +197,25 @@ impl Drop for Running {
     }
 }
 
-/// The web server of one scenario, and what the proxies in front of it need to know.
+/// The backend servers and settings shared by the proxies in one scenario.
 #[derive(Debug)]
 pub(crate) struct Stand {
-    /// The folder of its files.
+    /// Directory for configuration files and response bodies.
     pub(crate) folder: PathBuf,
     nginx: PathBuf,
     processors: Processors,
     backend: Running,
-    /// The port that huge bodies go to.
+    /// Port of the server that discards uploaded bodies.
     drain: u16,
-    /// Where the proxies log to.
+    /// The proxies' log target.
     pub(crate) sink: Sink,
 }
 
 impl Stand {
-    /// Starts the web server and the log sink. `folder` holds their files.
+    /// Starts the web server and the log sink, with their files in the given directory.
     ///
     /// # Errors
-    /// The web server doesn't start.
+    /// Fails if the web server does not start.
     pub(crate) fn start(
         folder: &Path,
         nginx: &Path,
@@ -222,7 +224,7 @@ impl Stand {
     ) -> io::Result<Stand> {
         run_on(processors.load)?;
         fs::write(folder.join("large"), vec![b'x'; large])?;
-        // Without content on the disk.
+        // Create a sparse file, which uses no disk space.
         fs::File::create(folder.join(HUGE_FILE))?.set_len(HUGE)?;
         let port = free_port()?;
         certify(folder)?;
@@ -240,10 +242,10 @@ impl Stand {
         })
     }
 
-    /// Starts a program that reads haproxy's files.
+    /// Starts HAProxy or lb with the scenario's configuration.
     ///
     /// # Errors
-    /// It doesn't listen, or doesn't pass the request on.
+    /// Fails if the proxy does not listen or does not forward a test request.
     pub(crate) fn haproxy(&self, program: &Path, label: &str, scenario: &Scenario) -> io::Result<Running> {
         let port = free_port()?;
         let cfg = self.folder.join(format!("{label}.cfg"));
@@ -264,10 +266,10 @@ impl Stand {
         self.proxy(&mut command, port, label, scenario)
     }
 
-    /// Starts nginx as a proxy with this file.
+    /// Starts nginx as a proxy with the configuration template `conf`.
     ///
     /// # Errors
-    /// It doesn't listen, or doesn't pass the request on.
+    /// Fails if nginx does not listen or does not forward a test request.
     pub(crate) fn nginx(&self, label: &str, scenario: &Scenario, conf: &str) -> io::Result<Running> {
         let port = free_port()?;
         let filled = fill(conf, &self.folder, port, self.backend.port, self.sink.port);
@@ -294,13 +296,13 @@ impl Stand {
     }
 }
 
-/// The file with the huge body.
+/// Name of the file that holds the upload and download body.
 pub(crate) const HUGE_FILE: &str = "huge";
 
-/// The file of the certificate that the proxies show.
+/// File name of the proxies' TLS certificate.
 const CERTIFICATE: &str = "certificate.pem";
 
-/// Makes it.
+/// Generates the proxies' TLS certificate.
 fn certify(folder: &Path) -> io::Result<()> {
     let keys = folder.join("keys");
     let mut command = Command::new(env!("CARGO_BIN_EXE_lb"));
@@ -311,7 +313,8 @@ fn certify(folder: &Path) -> io::Result<()> {
     fs::rename(keys.join("127.0.0.1.pem"), folder.join(CERTIFICATE))
 }
 
-/// nginx's files know no environment: the harness writes the values into a copy.
+/// Substitutes the variables in an nginx configuration template, since nginx does not expand
+/// environment variables.
 fn fill(template: &str, folder: &Path, port: u16, backend: u16, syslog: u16) -> String {
     template
         .replace("${DIR}", &folder.to_string_lossy())
@@ -320,7 +323,7 @@ fn fill(template: &str, folder: &Path, port: u16, backend: u16, syslog: u16) -> 
         .replace("${SYSLOG}", &syslog.to_string())
 }
 
-/// A port that was free a moment ago.
+/// Returns an unused port number.
 fn free_port() -> io::Result<u16> {
     Ok(lb_harness::loopback::free_port()?.port())
 }

@@ -1,4 +1,4 @@
-//! Running what makes the load, and reading what it prints.
+//! Runs the load generators (wrk and h2load) and parses their reports.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -8,31 +8,33 @@ use std::time::Duration;
 use crate::scenario::{CONNECTIONS, Client, Scenario};
 use crate::stand::{HUGE_FILE, OPENSSL};
 
-/// The programs.
+/// Paths of the load generators.
 #[derive(Debug)]
 pub(crate) struct Loads {
     pub(crate) wrk: PathBuf,
-    /// The program for HTTP/2, which may be missing where no scenario needs it.
+    /// Path of h2load. May be empty if no selected scenario uses HTTP/2.
     pub(crate) h2load: PathBuf,
 }
 
-/// The figures of a run.
+/// Results of one load generator run.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Load {
-    /// Answers that came.
+    /// Number of responses received.
     pub(crate) requests: u64,
-    /// Answers per second.
+    /// Responses per second.
     pub(crate) per_second: f64,
-    /// Half of the answers came within this; none: the program does not say.
+    /// Median latency, or `None` if the load generator does not report it.
     pub(crate) p50: Option<Duration>,
-    /// 99 of 100 answers came within this.
+    /// 99th percentile latency, or `None` if the load generator does not report it.
     pub(crate) p99: Option<Duration>,
 }
 
-/// Loads a proxy on a loopback port for some seconds, or with one huge body. `folder` has that.
+/// Applies load to the proxy on `port` for `seconds`, or transfers the huge body stored in the
+/// given directory.
 ///
 /// # Errors
-/// The program doesn't run, or it saw a failed connection or an answer other than 2xx: such a figure would say nothing.
+/// Fails if the load generator cannot run or reports a failed connection or non-2xx response, which
+/// would invalidate the result.
 pub(crate) fn run(
     loads: &Loads,
     folder: &Path,
@@ -60,7 +62,7 @@ pub(crate) fn run(
                 .arg(format!("--max-concurrent-streams={each}"))
                 .arg(duration);
         }
-        // Windows of 2^30 bytes: the proxy is never kept waiting.
+        // Use 2^30-byte flow control windows, so that the proxy never has to wait.
         Client::Huge { sends } => {
             command.args(["--requests=1", "--clients=1", "--window-bits=30", "--connection-window-bits=30"]);
             if sends {
@@ -120,7 +122,7 @@ fn parse(report: &str) -> Result<Load, &'static str> {
     })
 }
 
-/// A time as wrk prints it: `812.00us`, `1.25ms`, `2.00s`, `1.00m`.
+/// Parses a duration as printed by wrk: `812.00us`, `1.25ms`, `2.00s` or `1.00m`.
 fn duration(text: &str) -> Option<Duration> {
     let unit_at = text.find(|character: char| character.is_ascii_alphabetic())?;
     let (number, unit) = text.split_at(unit_at);
