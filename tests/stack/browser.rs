@@ -1,4 +1,4 @@
-//! The page in a browser: headless Chromium, driven by chromedriver (the W3C's WebDriver protocol).
+//! Browser tests with headless Chromium, driven by chromedriver over W3C WebDriver.
 
 use crate::stack::demo::{Demo, LIMIT, proxy};
 use base64::Engine as _;
@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The key of an element's reference, as the protocol fixes it.
+/// The JSON key that WebDriver uses for element references.
 const ELEMENT: &str = "element-6066-11e4-a52e-4f735466cecf";
 
 struct Browser {
@@ -19,7 +19,7 @@ struct Browser {
 }
 
 impl Browser {
-    /// Nothing when it is not installed.
+    /// Starts a browser session, or skips the test if Chromium or chromedriver is missing.
     fn start() -> Option<Self> {
         let [chromium, chromedriver] = debian::require_all([debian::CHROMIUM, debian::CHROMEDRIVER])?;
         // chromedriver listens on 127.0.0.1 only.
@@ -77,7 +77,8 @@ impl Browser {
         self.command("POST", &format!("/element/{}/value", self.find(selector)[0]), &json!({"text": text}));
     }
 
-    /// The texts of all elements there, by one script: none can vanish in between.
+    /// Returns the text of all matching elements. A single script reads them, so none can be
+    /// removed midway.
     fn texts(&self, selector: &str) -> Vec<String> {
         let script =
             "return [...document.querySelectorAll(arguments[0])].map((element) => element.textContent)";
@@ -87,7 +88,7 @@ impl Browser {
 }
 
 impl Drop for Browser {
-    /// Ends Chromium; the driver ends with its process.
+    /// Closes Chromium. chromedriver stops when its process handle is dropped.
     fn drop(&mut self) {
         if !self.session.is_empty() {
             let _ = ask(self.driver, &format!("DELETE /session/{}", self.session), &[], "");
@@ -95,7 +96,7 @@ impl Drop for Browser {
     }
 }
 
-/// `LB_SCREENSHOT=docs/notebook.png` keeps a picture of the page.
+/// Set `LB_SCREENSHOT=docs/notebook.png` to save a screenshot of the page.
 #[test]
 fn notes_are_made_listed_and_deleted_by_clicks() {
     let Some(browser) = Browser::start() else { return };
@@ -127,7 +128,7 @@ fn notes_are_made_listed_and_deleted_by_clicks() {
         std::fs::write(file, picture).unwrap();
     }
 
-    // What others write appears by itself.
+    // Notes created by other clients appear without a page reload.
     let body = json!({"title": "From elsewhere"}).to_string();
     assert_eq!(ask(site, "POST /api/notes", &["Content-Type: application/json"], &body).unwrap().status, 201);
     assert!(eventually(LIMIT, || titles().first().is_some_and(|title| title == "From elsewhere")));
@@ -140,7 +141,7 @@ fn notes_are_made_listed_and_deleted_by_clicks() {
     assert_eq!(browser.texts("#status"), [""]);
 }
 
-/// Numbers are there as after a day of work, so that columns are as wide as they get.
+/// Inserts large numbers, as after a day of traffic, so that the columns reach their full width.
 #[test]
 fn the_statistics_page_fits_a_laptop_and_tells_states_on_a_phone() {
     let Some(browser) = Browser::start() else { return };

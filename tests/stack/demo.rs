@@ -1,4 +1,4 @@
-//! The demo as a child: `lb-example-demo`, which starts all the others.
+//! Runs `lb-example-demo`, which starts the rest of the demo stack, as a child process.
 
 use lb_harness::{Launch, Proxy, debian, eventually, loopback::Network, skip};
 use nix::sys::signal::Signal;
@@ -15,7 +15,7 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// No wait is longer.
+/// Timeout for every wait.
 pub const LIMIT: Duration = Duration::from_secs(40);
 
 /// Returns the program under test: lb, or the one that `STACK_TEST_PROGRAM` names.
@@ -32,7 +32,7 @@ pub fn proxies() -> Vec<PathBuf> {
     [lb].into_iter().chain(debian::HAPROXY.require()).collect()
 }
 
-/// The running demo.
+/// Handle to a running demo stack.
 pub struct Demo {
     program: Proxy,
     executable: PathBuf,
@@ -41,12 +41,13 @@ pub struct Demo {
 }
 
 impl Demo {
-    /// Starts it with this balancer; nothing when the programs were not built: tests of the whole workspace build them.
+    /// Starts the demo with `proxy` as its load balancer. Skips the test if the example binaries
+    /// are missing; only a workspace-wide test build produces them.
     pub fn start(proxy: &Path) -> Option<Self> {
         Self::start_with(proxy, &[])
     }
 
-    /// The same, with more options.
+    /// Starts the demo with extra command-line options.
     pub fn start_with(proxy: &Path, options: &[&str]) -> Option<Self> {
         let executable = Path::new(env!("CARGO_BIN_EXE_lb")).with_file_name("lb-example-demo");
         for program in ["demo", "db", "postgres", "app", "web"] {
@@ -56,11 +57,11 @@ impl Demo {
             }
         }
         let data = tempfile::Builder::new().prefix("lb-demo-").tempdir().unwrap();
-        // PostgreSQL runs as another user when this is root, who must reach its folder.
+        // Under root, PostgreSQL runs as another user, which needs access to its data directory.
         fs::set_permissions(data.path(), fs::Permissions::from_mode(0o711)).unwrap();
         let mut launch = Launch::server(&executable).arg("--restart-after").arg("1");
         launch = launch.arg("--network").arg(Network::reserve().unwrap().host(0).to_string());
-        // lb is what it starts by itself: three of them.
+        // By default the demo starts three lb nodes.
         if proxy != Path::new(env!("CARGO_BIN_EXE_lb")) {
             launch = launch.arg("--proxy").arg(proxy);
         }
@@ -83,7 +84,7 @@ impl Demo {
         self.addresses[name]
     }
 
-    /// The answer to a request over TLS, by a client that trusts the demo's authority alone.
+    /// Sends an HTTPS request from a client that trusts the demo's CA, and returns the response.
     pub fn ask_encrypted(&self, path: &str) -> String {
         let to = self.address("HTTPS");
         let mut client = SslConnector::builder(SslMethod::tls_client()).unwrap();
@@ -96,12 +97,12 @@ impl Demo {
         answer
     }
 
-    /// What it has printed.
+    /// Returns the demo's stdout and stderr.
     pub fn said(&self) -> String {
         self.program.stdout() + &self.program.stderr()
     }
 
-    /// Ends a tier by `--stop` or `--kill`, and waits until it is back and gets requests again.
+    /// Stops a tier with `--stop` or `--kill`, and waits until it has restarted and is marked UP.
     pub fn end(&self, how: &str, tier: &str) {
         let again = format!("{tier} is started again");
         let before = self.program.stdout().matches(&again).count();
@@ -114,7 +115,7 @@ impl Demo {
         assert!(eventually(LIMIT, || self.is_up(tier)), "{}", self.said());
     }
 
-    /// Runs the program once more, with one option for the running demo.
+    /// Sends a control option such as `--kill` to the running demo and asserts success.
     pub fn tell(&self, option: &str, value: impl AsRef<OsStr>) {
         let done = self.try_tell(option, value);
         assert!(done.status.success(), "{option}: {}", String::from_utf8_lossy(&done.stderr));
@@ -131,7 +132,7 @@ impl Demo {
             .unwrap()
     }
 
-    /// Whether all balancers that run find this server of this proxy well.
+    /// Returns whether every running load balancer reports `server` in backend `proxy` as UP.
     pub fn is_well(&self, proxy: &str, server: &str) -> bool {
         let line = format!("{proxy},{server},");
         let well =
@@ -141,29 +142,30 @@ impl Demo {
         !said.is_empty() && said.iter().all(well)
     }
 
-    /// A file of this name in its folder.
+    /// Returns the path of `name` in the demo's data directory.
     pub fn file(&self, name: &str) -> PathBuf {
         self.data.path().join(name)
     }
 
-    /// Whether all balancers find this server well, wherever it is named.
+    /// Returns whether every load balancer reports the server `tier` as UP in all backends.
     fn is_up(&self, tier: &str) -> bool {
         let server = format!(",{tier},");
         self.balancers().iter().all(|balancer| {
             let answer = self.ask(balancer, "show stat");
-            // The database is behind no balancer.
+            // The database is not behind a load balancer, so no line may match.
             !answer.is_empty()
                 && answer.lines().filter(|line| line.contains(&server)).all(|line| line.contains(",UP,"))
         })
     }
 
-    /// The names of the balancers, by their sockets.
+    /// Returns the load balancers' names, derived from their socket files.
     pub fn balancers(&self) -> Vec<String> {
         let names = self.files().into_iter().filter_map(|name| name.strip_suffix(".sock").map(str::to_owned));
         names.filter(|name| name != "control").collect()
     }
 
-    /// What a balancer's runtime API answers; nothing when it does not run.
+    /// Sends a command to a load balancer's runtime API. Returns an empty string if it is not
+    /// running.
     fn ask(&self, balancer: &str, command: &str) -> String {
         let mut answer = String::new();
         if let Ok(mut stream) = UnixStream::connect(self.data.path().join(format!("{balancer}.sock"))) {
@@ -173,7 +175,7 @@ impl Demo {
         answer
     }
 
-    /// Which balancer holds the site's address, as all say that answer.
+    /// Returns the VIP holder, if all responding load balancers agree on one.
     pub fn holder(&self) -> Option<String> {
         let said = self.balancers().into_iter().map(|balancer| self.ask(&balancer, "show cluster"));
         let holders = said.filter(|answer| !answer.is_empty()).map(|answer| {
@@ -185,20 +187,20 @@ impl Demo {
         if let [holder] = &holders[..] { holder.clone() } else { None }
     }
 
-    /// The numbers of what it has started.
+    /// Returns the PIDs of the demo's child processes.
     pub fn children(&self) -> Vec<u32> {
         let pid = self.program.pid();
         let list = fs::read_to_string(format!("/proc/{pid}/task/{pid}/children")).unwrap();
         list.split_ascii_whitespace().map(|pid| pid.parse().unwrap()).collect()
     }
 
-    /// Ends it as Ctrl-C does; whether it ended well.
+    /// Stops the demo with SIGINT and returns whether it exited successfully.
     pub fn stop(&mut self) -> bool {
         self.program.signal(Signal::SIGINT).unwrap();
         self.program.wait(LIMIT).is_some_and(|status| status.success())
     }
 
-    /// The names in its folder.
+    /// Returns the file names in the demo's data directory.
     pub fn files(&self) -> Vec<String> {
         let entries = fs::read_dir(self.data.path()).unwrap();
         entries.map(|entry| entry.unwrap().file_name().into_string().unwrap()).collect()

@@ -1,4 +1,4 @@
-//! Clients that ask without a pause on connections that they keep, and remember every request that failed.
+//! Keep-alive clients that send requests continuously and record every failure.
 
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
@@ -8,17 +8,17 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-/// How many there are.
+/// Number of concurrent clients.
 pub const CLIENTS: usize = 8;
-/// How long an answer may take.
+/// Connect and response timeout.
 const LIMIT: Duration = Duration::from_secs(15);
-/// What they ask for, in turn.
+/// Paths that the clients request in rotation.
 const PATHS: [&str; 2] = ["/", "/api/notes?limit=5"];
 
-/// What is said of an answer that began and did not end.
+/// Error message for a truncated response.
 const CUT: &str = "the answer is cut";
 
-/// Whether it is a failure in the middle of an answer.
+/// Returns whether `failure` is a truncated response.
 pub fn is_cut(failure: &str) -> bool {
     failure.contains(CUT)
 }
@@ -29,7 +29,7 @@ struct Shared {
     failures: Mutex<Vec<String>>,
 }
 
-/// The clients at work.
+/// Handle to the running clients.
 pub struct Load {
     end: DropGuard,
     shared: Arc<Shared>,
@@ -46,17 +46,17 @@ impl Load {
         Self { clients: (0..CLIENTS).map(client).collect(), shared, end: end.drop_guard() }
     }
 
-    /// What failed so far.
+    /// Returns the failures so far.
     pub fn failures(&self) -> Vec<String> {
         self.shared.failures.lock().unwrap().clone()
     }
 
-    /// How many requests succeeded so far.
+    /// Returns the number of successful requests so far.
     pub fn served(&self) -> usize {
         self.shared.served.load(Ordering::Relaxed)
     }
 
-    /// Ends them; how many requests succeeded, and what failed.
+    /// Stops the clients and returns the number of successful requests and the failures.
     pub fn end(self) -> (usize, Vec<String>) {
         drop(self.end);
         for client in self.clients {
@@ -85,7 +85,7 @@ fn client(site: SocketAddr, number: usize, shared: &Shared, end: &CancellationTo
     }
 }
 
-/// Asks on the connection that was kept, or a new one. The status.
+/// Sends a request on the kept connection, or a new one, and returns the status code.
 fn request(site: SocketAddr, path: &str, kept: &mut Option<BufReader<TcpStream>>) -> io::Result<u16> {
     let mut connection = match kept.take() {
         Some(connection) => connection,

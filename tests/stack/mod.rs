@@ -1,5 +1,6 @@
-//! The whole system of `examples/`, as `./examples/run` starts it: tiers that end under load, a database that is killed
-//! in mid-write, a browser. `just stack` runs the long form, beside haproxy with the same file.
+//! End-to-end tests of the demo stack that `./examples/run` starts: tiers stopped under load, a
+//! database killed during writes, and a browser. `just stack` runs the long version and compares
+//! with HAProxy on the same configuration.
 
 mod browser;
 mod demo;
@@ -93,7 +94,8 @@ fn the_site_moves_on_when_the_balancer_that_holds_it_is_killed() {
     let socket = demo.file(&format!("{second}.sock"));
     assert_eq!(lb_harness::command(&socket, "set server pages/web1 weight 1", LIMIT).unwrap().trim(), "");
     assert!(!demo.try_tell("--kill", "nobody").status.success());
-    // The application's database connections ended with the old holder. Once they are back, nothing fails.
+    // The application's database connections were closed with the old VIP holder. Once they are
+    // re-established, no request may fail.
     let api_works =
         || ask(demo.address("SITE"), "GET /api/notes", &[], "").is_ok_and(|answer| answer.status == 200);
     let apps_are_up = || ["app1", "app2"].iter().all(|app| demo.is_well("notebook", app));
@@ -119,12 +121,12 @@ fn nothing_acknowledged_is_lost_when_the_database_is_killed() {
     notes::a_backup_brings_them_back(&demo, &ended.acknowledged);
 }
 
-/// How often the judge goes through haproxy and lb in turn.
+/// Number of times the long comparison alternates between HAProxy and lb.
 const ROUNDS: usize = 3;
 
-/// The judge: every web and app process in turn, twice, told to end and killed, through haproxy and through lb in the same
-/// run. A request whose answer had begun to come from a process that is killed is lost to any proxy: which one's clients
-/// that befalls is chance, so each client may lose one more on lb. Nothing else may fail.
+/// Stops and kills every web and app process twice, behind both HAProxy and lb. Any proxy loses a
+/// response that a killed process had started to send, and how often that happens is random, so lb
+/// may lose one more per client. No other request may fail.
 #[test]
 #[ignore = "takes minutes: just stack"]
 fn judge() {

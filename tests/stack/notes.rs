@@ -1,4 +1,4 @@
-//! Clients that write, and remember what was acknowledged.
+//! Clients that create notes and record which writes were acknowledged.
 
 use crate::stack::demo::Demo;
 use lb_harness::ask;
@@ -11,18 +11,18 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 const WRITERS: usize = 4;
 
-/// What became of the writes.
+/// Outcomes of the writes.
 #[derive(Default, Debug, Clone)]
 pub struct Written {
-    /// Where the notes are that were acknowledged (201), and their titles.
+    /// Location and title of each acknowledged (201) note.
     pub acknowledged: Vec<(String, String)>,
-    /// How many writes were refused as documented (503).
+    /// Number of writes rejected with the documented 503.
     pub refused: usize,
-    /// Answers that should not be.
+    /// Unexpected responses and errors.
     pub wrong: Vec<String>,
 }
 
-/// The clients at work.
+/// Handle to the running writer threads.
 pub struct Writers {
     written: Arc<Mutex<Written>>,
     end: DropGuard,
@@ -65,7 +65,7 @@ impl Writers {
     }
 }
 
-/// Writes one note; whether it was refused.
+/// Creates one note and returns true if the write failed.
 fn write(site: SocketAddr, title: &str, written: &Mutex<Written>) -> bool {
     let body = serde_json::json!({ "title": title }).to_string();
     let answer = ask(site, "POST /api/notes", &["Content-Type: application/json"], &body);
@@ -92,7 +92,7 @@ fn code(body: &[u8]) -> Option<String> {
     Some(body["error"]["code"].as_str()?.to_owned())
 }
 
-/// Reads every note that was acknowledged.
+/// Asserts that every acknowledged note can be read back.
 pub fn all_are_there(site: SocketAddr, notes: &[(String, String)]) {
     for (place, title) in notes {
         let answer = ask(site, &format!("GET {place}"), &[], "").unwrap();
@@ -102,7 +102,7 @@ pub fn all_are_there(site: SocketAddr, notes: &[(String, String)]) {
     }
 }
 
-/// Takes a backup, deletes a note, and restores.
+/// Takes a backup, deletes a note, restores the backup and asserts that all notes are present.
 pub fn a_backup_brings_them_back(demo: &Demo, notes: &[(String, String)]) {
     let (site, file) = (demo.address("SITE"), demo.file("notebook.backup"));
     demo.tell("--backup", &file);

@@ -1,11 +1,11 @@
-//! `./examples/run --postgres`: a primary and a standby, and the way of writes between them.
+//! `./examples/run --postgres`: routing of writes between a PostgreSQL primary and its standby.
 
 use crate::stack::demo::{Demo, LIMIT, proxies};
 use crate::stack::notes;
 use lb_harness::{eventually, skip};
 use std::path::Path;
 
-/// Each dies once while it is the primary.
+/// Kills each database once while it is the primary.
 #[test]
 fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
     if !Path::new("/usr/lib/postgresql").is_dir() {
@@ -16,7 +16,7 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
         let site = demo.address("SITE");
         let mut written = Vec::new();
         for (primary, standby) in [("db1", "db2"), ("db2", "db1")] {
-            // Reads go to a standby once it has all.
+            // The standby only receives reads once it has caught up.
             let ready = || demo.is_well("db", primary) && demo.is_well("reads", standby);
             assert!(eventually(LIMIT, ready), "{}", demo.said());
             assert!(!demo.is_well("db", standby), "a standby takes no writes");
@@ -27,7 +27,8 @@ fn nothing_acknowledged_is_lost_when_the_primary_is_killed() {
             let before = writers.acknowledged();
             assert!(eventually(LIMIT, || writers.acknowledged() >= before + 50), "{}", demo.said());
             let ended = writers.end();
-            // Two databases that flush may keep a node's log from the disk for so long that the site's address moves.
+            // Ignore connection errors: the databases' fsyncs can stall a node's Raft log long
+            // enough for the VIP to move.
             let is_answer = |wrong: &&String| !wrong.starts_with("Err(");
             assert_eq!(ended.wrong.iter().filter(is_answer).collect::<Vec<_>>(), [""; 0]);
             written.extend(ended.acknowledged);

@@ -1,5 +1,5 @@
-//! Statistics beside HAProxy's after the same 10,000 mixed requests: `show stat` column by column, the exporters field by
-//! field, and the names that the common dashboard asks for.
+//! Compares statistics with HAProxy after the same 10,000 mixed requests: each `show stat` column,
+//! each Prometheus metric, and the metrics that the common dashboard uses.
 
 mod stand;
 
@@ -16,7 +16,7 @@ fn haproxy() -> Option<PathBuf> {
     debian::HAPROXY.require()
 }
 
-/// Columns that are not compared, and why; the rest is equal to the last digit.
+/// Columns that are not compared, with reasons. All others must match exactly.
 const UNLIKE: &Unlike = &[
     ("addr", "each run has its own"),
     ("bin", BYTES),
@@ -62,15 +62,15 @@ fn is_unlike(list: &Unlike, name: &str) -> bool {
     list.iter().any(|(known, _)| *known == name)
 }
 
-/// Names of a list that haproxy does not have.
+/// Returns an error message for each name in `list` that HAProxy does not report.
 fn stale<'a>(list: &Unlike, theirs: impl Iterator<Item = &'a str>) -> Vec<String> {
     let theirs: BTreeSet<&str> = theirs.collect();
     let gone = list.iter().filter(|(name, _)| !theirs.contains(name));
     gone.map(|(name, _)| format!("haproxy has no {name}")).collect()
 }
 
-/// True for peaks of sessions that may differ by how many are still ending when the next one begins: clients come one by
-/// one here, so neither program sees more than those that end late beside it.
+/// Returns whether two session peaks are close enough. Clients are sequential, so the peaks only
+/// differ by sessions that are still closing when the next one starts.
 fn peaks_agree(found: f64, expected: f64) -> bool {
     (found == 0.0) == (expected == 0.0) && (found - expected).abs() <= 2.0
 }
@@ -96,7 +96,7 @@ fn columns_are_haproxys() {
     for (name, row) in &theirs {
         for (column, expected) in row {
             let found = ours[name].get(column).map(String::as_str);
-            // A counter of what there is none of may be left out.
+            // A counter that is zero may be omitted.
             let same = found == Some(expected)
                 || (found.is_none_or(str::is_empty) && matches!(expected.as_str(), "" | "0"))
                 || (column == "smax" && both_peaks(found, expected));
@@ -106,11 +106,11 @@ fn columns_are_haproxys() {
         }
     }
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
-    // Five each of an answer that is cut, of junk, and of silence.
+    // Five truncated responses, five invalid ones and five connections closed without a response.
     assert_eq!(ours["be/s2"]["eresp"], "15");
 }
 
-/// Metrics that are not compared, and why.
+/// Metrics that are not compared, with reasons.
 const UNLIKE_METRICS: &Unlike = &[
     ("haproxy_process_uptime_seconds", TIME),
     ("haproxy_process_start_time_seconds", TIME),
@@ -206,7 +206,8 @@ fn exporters_agree() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-/// Names that the common dashboard asks for, with those that move when traffic comes.
+/// Metrics that the common dashboard uses. A leading `+` marks those that must change under
+/// traffic.
 const DASHBOARD: &str = include_str!("dashboard.txt");
 
 #[test]

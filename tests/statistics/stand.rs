@@ -1,4 +1,4 @@
-//! A proxy with servers of many kinds, and 10,000 mixed requests that come to each program in the same order.
+//! A proxy with servers in various states, and a deterministic mix of 10,000 requests.
 
 use lb_harness::{Launch, Proxy, command, eventually, loopback};
 use std::collections::BTreeMap;
@@ -11,11 +11,11 @@ use tempfile::TempDir;
 
 pub(crate) const LIMIT: Duration = Duration::from_secs(30);
 
-/// Connections that carry the bulk, and requests on each.
+/// Number of keep-alive connections for the bulk traffic, each carrying `REQUESTS` requests.
 const ROUNDS: usize = 100;
 const REQUESTS: usize = 100;
 
-/// Paths that are asked for in turn, and what else the request says.
+/// Paths that are requested in rotation.
 const PATHS: &[&str] = &[
     "/",
     "/a/longer/path?with=query",
@@ -34,7 +34,8 @@ pub(crate) struct Stand {
     front: SocketAddr,
     refusing: SocketAddr,
     tcp: SocketAddr,
-    /// Passed by the client and the server of `/slow` when the request has arrived, and again when the client has left.
+    /// Barrier for the client and server of `/slow`: passed once when the request has arrived and
+    /// again when the client has disconnected.
     slow: Arc<Barrier>,
     _proxy: Proxy,
 }
@@ -75,7 +76,7 @@ impl Stand {
         stand
     }
 
-    /// The same requests in the same order, one after the other.
+    /// Sends the fixed sequence of requests, one at a time.
     pub(crate) fn traffic(&self) {
         for round in 0..ROUNDS {
             let mut kept = Client::connect(self.front);
@@ -99,7 +100,7 @@ impl Stand {
             passed.write_all(b"GET / HTTP/1.0\r\nhost: a\r\n\r\n").unwrap();
             passed.shutdown(Shutdown::Write).unwrap();
             drain(&mut passed);
-            // Gone before the answer.
+            // Disconnect before the response arrives.
             let mut hasty = TcpStream::connect(self.front).unwrap();
             hasty.write_all(b"GET /slow HTTP/1.1\r\nhost: a\r\n\r\n").unwrap();
             self.slow.wait();
@@ -110,7 +111,7 @@ impl Stand {
         assert!(eventually(LIMIT, || !busy()), "sessions do not end");
     }
 
-    /// `show stat` by rows and columns.
+    /// Returns `show stat` as a map from `proxy/server` to its columns.
     pub(crate) fn columns(&self) -> BTreeMap<String, BTreeMap<String, String>> {
         let text = self.command("show stat");
         let mut lines = text.lines().filter(|line| !line.is_empty());
@@ -126,7 +127,7 @@ impl Stand {
         command(&self.folder.path().join("cli"), line, LIMIT).unwrap()
     }
 
-    /// Samples of the exporter by name and labels.
+    /// Returns the Prometheus samples, keyed by metric name and labels.
     pub(crate) fn samples(&self) -> BTreeMap<String, f64> {
         let mut stream = TcpStream::connect(self.front).unwrap();
         stream.set_read_timeout(Some(LIMIT)).unwrap();
@@ -151,7 +152,7 @@ fn drain(stream: &mut TcpStream) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-/// A connection that stays for as long as the proxy lets it.
+/// A keep-alive client connection.
 struct Client(TcpStream);
 
 impl Client {
@@ -162,7 +163,7 @@ impl Client {
         Self(stream)
     }
 
-    /// One request; the connection, if it may be used again.
+    /// Sends one request and returns the connection if it can be reused.
     fn ask(mut self, path: &str, body: &str) -> Option<Self> {
         let method = if body.is_empty() { "GET" } else { "POST" };
         let length =
@@ -190,7 +191,7 @@ impl Client {
     }
 }
 
-/// A server whose answer is in the path.
+/// Starts a server whose response depends on the request path.
 fn serve(slow: Arc<Barrier>) -> SocketAddr {
     let listener = TcpListener::bind(SocketAddr::new(loopback::own_address(), 0)).unwrap();
     let address = listener.local_addr().unwrap();
@@ -237,7 +238,8 @@ fn answer_all(mut stream: TcpStream, slow: &Barrier) -> io::Result<()> {
             if path == "/slow" {
                 slow.wait();
                 slow.wait();
-                // The proxy reports no event when it sees the client's FIN, so leave it time to.
+                // Give the proxy time to notice the client's FIN, since there is no event to wait
+                // for.
                 std::thread::sleep(Duration::from_millis(250));
             }
             stream.write_all(answer)?;

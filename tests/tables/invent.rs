@@ -1,10 +1,10 @@
-//! Tables of all kinds, and operations on them by chance.
+//! Stick table definitions of every type, and a generator of random operations on them.
 
 use lb_harness::Chance;
 use std::fmt;
 
-/// The tables, by name. Periods and times are longer than any test, and eviction from a full table goes by the clock: so none is full but one that
-/// takes no more.
+/// Name and definition of each table. Periods and expiry times outlast the test. Eviction depends
+/// on timing, so the only table that fills up is `nopurge`.
 pub(crate) const TABLES: [(&str, &str); 8] = [
     (
         "ip",
@@ -26,10 +26,10 @@ pub(crate) const TABLES: [(&str, &str); 8] = [
     ("sticky", "type string len 16 size 1k expire 1h store gpc0,gpt0,conn_cnt"),
 ];
 
-/// What is done.
+/// One operation on the tables.
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
-    /// A line of the runtime API.
+    /// A runtime API command.
     Command(String),
     /// A request with these headers.
     Request(Vec<(String, String)>),
@@ -46,7 +46,7 @@ impl fmt::Display for Step {
     }
 }
 
-/// Names of what tables store, and of what they do not.
+/// Data type names for commands, both valid and invalid.
 const DATA: [&str; 33] = [
     "server_key",
     "server_name",
@@ -105,7 +105,7 @@ const VALUES: [&str; 17] = [
 
 const OPERATORS: [&str; 8] = ["eq", "ne", "lt", "le", "gt", "ge", "gt", "is"];
 
-/// Rules that requests name: what is counted and set by traffic. `A` stands for the number of a stick counter.
+/// Counter actions that a request can select. `A` is replaced by the stick counter's index.
 pub(crate) const ACTIONS: [&str; 19] = [
     "sc-inc-gpc0(A)",
     "sc-inc-gpc1(A)",
@@ -166,7 +166,7 @@ fn key(chance: &mut Chance, table: &str) -> String {
     if chance.once_in(6) { chance.of(&any) } else { chance.of(usual) }.to_owned()
 }
 
-/// A key as a word of a command.
+/// Escapes a key for use as a command argument.
 fn word(key: &str) -> String {
     let mut word = String::new();
     for letter in key.chars() {
@@ -193,7 +193,7 @@ fn command(chance: &mut Chance) -> String {
     let table = table(chance);
     let key = |chance: &mut Chance| word(&key(chance, table));
     match chance.below(40) {
-        // HAProxy refuses to add a key to such a table, and adds it.
+        // For binary tables, HAProxy reports an error but adds the key anyway.
         0..20 if table != "binary" => {
             let mut line = format!("set table {table} key {}", key(chance));
             for _ in 0..chance.below(4) {
@@ -206,7 +206,7 @@ fn command(chance: &mut Chance) -> String {
         28..32 => format!("show table {table} key {}", key(chance)),
         32..36 => format!("show table {table}{}", filters(chance)),
         36 => "show table".to_owned(),
-        // `set table` without more empties HAProxy's.
+        // Avoid `set table` without arguments, which clears the table in HAProxy.
         37 => format!("{} table {table}", chance.of(&["clear", "show", "show"])),
         38 => {
             let what = chance.of(&[
@@ -256,7 +256,7 @@ fn request(chance: &mut Chance) -> Vec<(String, String)> {
     headers
 }
 
-/// The next operation.
+/// Generates a random operation.
 pub(crate) fn step(chance: &mut Chance) -> Step {
     if chance.below(3) < 2 { Step::Command(command(chance)) } else { Step::Request(request(chance)) }
 }

@@ -1,11 +1,12 @@
-//! Stick tables after operations made up by chance, in HAProxy and in lb: commands and requests. Both must give the same answers, and hold the same entries
-//! afterwards. What is HAProxy's own fault is not made up; `tests/versions.md` lists it.
+//! Differential test of stick tables with random commands and requests: HAProxy and lb must give
+//! the same responses and end up with the same entries. Operations that trigger HAProxy bugs are
+//! not generated; `tests/versions.md` lists them.
 //!
-//! | environment | |
+//! | Variable | Effect |
 //! |---|---|
-//! | `LB_OPERATIONS=number` | so many, in place of 4,000 |
-//! | `LB_SEED=number` | other ones than those that each run of the tests has |
-//! | `LB_PROGRAM=path` | with this lb instead of the one just built |
+//! | `LB_OPERATIONS=number` | Number of operations (default 4,000) |
+//! | `LB_SEED=number` | Random seed, instead of the fixed default |
+//! | `LB_PROGRAM=path` | lb binary to test, instead of the one just built |
 
 mod invent;
 mod shards;
@@ -16,18 +17,18 @@ use lb_harness::{Chance, debian};
 use stage::Stage;
 use std::env;
 
-/// How many operations begin with empty tables.
+/// Number of operations per batch. Each batch starts with empty tables.
 const BATCH: usize = 100;
-/// How many differences are shown, each made small.
+/// Maximum number of differences to shrink and report.
 const SHOWN: usize = 15;
-/// How often a batch differs before it counts: a delay on a busy machine does not happen twice.
+/// Number of runs in which a batch must differ, to rule out delays on a busy machine.
 const TIMES: usize = 3;
 
 fn number(name: &str, usual: u64) -> u64 {
     env::var(name).ok().and_then(|value| value.parse().ok()).unwrap_or(usual)
 }
 
-/// What the two said that is not the same; none: all is.
+/// Returns the first pair of outputs that differ between HAProxy and lb, if any.
 fn difference(stages: &mut [Stage; 2], steps: &[Step]) -> Option<[String; 2]> {
     let mut found = None;
     for _ in 0..TIMES {
@@ -38,7 +39,7 @@ fn difference(stages: &mut [Stage; 2], steps: &[Step]) -> Option<[String; 2]> {
     found
 }
 
-/// Leaves out what the difference does not need: half of the steps, a quarter, and so on.
+/// Removes steps that the difference does not depend on, in chunks of halving size.
 fn shrink(stages: &mut [Stage; 2], mut steps: Vec<Step>) -> Vec<Step> {
     let mut length = steps.len().div_ceil(2);
     loop {

@@ -1,11 +1,12 @@
-//! Peers of which each is told a part of the keys (`shards`): HAProxy and lb split them alike, whoever tells, and one that comes back asks all.
+//! Sharded peers (`shards`): HAProxy and lb assign keys to the same shards in either role, and a
+//! restarted peer resynchronises from all shards.
 
 use lb_harness::{Launch, Proxy, command, debian, eventually, loopback};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-/// How long something may take: peers connect anew within some seconds.
+/// Timeout for every wait. Peers take a few seconds to reconnect.
 const LIMIT: Duration = Duration::from_secs(30);
 
 const KEYS: [&str; 8] = ["a", "b", "c", "d", "e", "f", "g", "h"];
@@ -21,7 +22,7 @@ fn start(program: &Path, name: &str, peers: &[SocketAddr; 3]) -> Proxy {
     Launch::new(program).config(&config).listening_on(front).start().unwrap()
 }
 
-/// The keys that a process has, each with its shard.
+/// Returns the sorted keys in a process's table, each with its shard.
 fn keys(proxy: &Proxy) -> Vec<(String, String)> {
     let shown = command(&proxy.dir().join("cli"), "show table t", LIMIT).unwrap();
     let word = |line: &str, name: &str| {

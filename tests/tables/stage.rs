@@ -1,4 +1,4 @@
-//! A program with the tables, which does what it is told.
+//! Runs operations against a proxy configured with the test tables.
 
 use crate::tables::invent::{ACTIONS, Step, TABLES};
 use lb_harness::{Launch, Proxy, command, eventually, loopback};
@@ -8,9 +8,9 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::time::Duration;
 
-/// How long each answer may take.
+/// Timeout for each response.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// How many commands go in one line.
+/// Maximum number of commands sent on one line.
 const TOGETHER: usize = 50;
 
 const HEAD: &str = "global
@@ -24,13 +24,14 @@ defaults
     timeout client 60s
 ";
 
-/// What requests are told of the entries that they track.
+/// Sample fetches that report a tracked entry in the response body. `A` is replaced by the stick
+/// counter's index.
 const FETCHES: &str = "%[sc_get_gpc0(A)] %[sc_get_gpc1(A)] %[sc_get_gpc(1,A)] %[sc_get_gpt0(A)] %[sc_get_gpt(2,A)] %[sc_gpc0_rate(A)] \
     %[sc_gpc_rate(1,A)] %[sc_conn_cnt(A)] %[sc_conn_cur(A)] %[sc_conn_rate(A)] %[sc_sess_cnt(A)] %[sc_sess_rate(A)] %[sc_http_req_cnt(A)] \
     %[sc_http_req_rate(A)] %[sc_http_err_cnt(A)] %[sc_http_err_rate(A)] %[sc_http_fail_cnt(A)] %[sc_kbytes_in(A)] %[sc_kbytes_out(A)] \
     %[sc_bytes_in_rate(A)] %[sc_bytes_out_rate(A)] %[sc_tracked(A)] %[sc_trackers(A)] %[sc_key(A)] %[sc_get_gpc0(A,string)] %[sc_tracked(A,ipv6)]";
 
-/// What they are told of a key that they name, in tables of their choice.
+/// Converters that look up the key in request header `c`. `T` is replaced by a table name.
 const LOOK_UPS: &str = "%[req.hdr(c),in_table(T)] %[req.hdr(c),table_gpc0(T)] %[req.hdr(c),table_gpc(1,T)] %[req.hdr(c),table_gpt0(T)] \
     %[req.hdr(c),table_http_req_cnt(T)] %[req.hdr(c),table_http_req_rate(T)] %[req.hdr(c),table_conn_cnt(T)] %[req.hdr(c),table_kbytes_in(T)] \
     %[req.hdr(c),table_server_id(T)] %[req.hdr(c),table_trackers(T)] %[req.hdr(c),table_gpc1_rate(T)] %[table_cnt(T)] %[table_avl(T)]";
@@ -99,7 +100,8 @@ impl Stage {
         Ok(Self { proxy, web })
     }
 
-    /// Empties the tables and does this; what was answered, and what the tables hold then.
+    /// Clears the tables and runs `steps`. Returns each response, followed by the final table
+    /// contents.
     pub(crate) fn play(&mut self, steps: &[Step]) -> io::Result<Vec<String>> {
         let clear: Vec<String> = TABLES.iter().map(|(table, _)| format!("clear table {table}")).collect();
         self.tell(&clear.iter().collect::<Vec<_>>())?;
@@ -119,7 +121,7 @@ impl Stage {
         }
         answers.extend(self.tell(&commands)?);
         drop(client);
-        // Where the connection was tracked, its end counts.
+        // Wait until the closed connection has released its tracked entry.
         let _ = eventually(PATIENCE, || {
             self.tell(&[&"show table ip".to_owned()]).is_ok_and(|shown| !shown.concat().contains(" use=1"))
         });
@@ -128,7 +130,7 @@ impl Stage {
         Ok(answers)
     }
 
-    /// Has commands done; an answer for each.
+    /// Runs runtime API commands and returns one response for each.
     fn tell(&self, commands: &[&String]) -> io::Result<Vec<String>> {
         let mut answers = Vec::new();
         for some in commands.chunks(TOGETHER) {
@@ -141,7 +143,7 @@ impl Stage {
                     answer.push(masked(line));
                     continue;
                 }
-                // HAProxy's order is that of its buckets.
+                // Sort the entries, because HAProxy lists them in bucket order.
                 answer.sort();
                 answers.push(answer.join("\n"));
                 answer.clear();
@@ -154,7 +156,7 @@ impl Stage {
     }
 }
 
-/// A line without what differs from one process to another: where an entry lies in memory, and how long it stays.
+/// Masks the parts of an entry that differ between processes: its address and remaining lifetime.
 fn masked(line: &str) -> String {
     let Some((_, rest)) = line.split_once(": key=").filter(|_| line.starts_with("0x")) else {
         return line.to_owned();
@@ -164,7 +166,7 @@ fn masked(line: &str) -> String {
     format!("key={}", words.collect::<Vec<_>>().join(" "))
 }
 
-/// One request; its answer's status and body, and the server.
+/// Sends one request and returns the status line, server name and body.
 fn ask(client: &mut BufReader<TcpStream>, headers: &[(String, String)]) -> io::Result<String> {
     let mut request = "GET / HTTP/1.1\r\nhost: a\r\n".to_owned();
     for (name, value) in headers {
