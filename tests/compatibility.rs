@@ -1,7 +1,7 @@
-//! The compatibility table of the documentation is printed from the program's own tables: what the parser knows,
-//! joined with what the engine acts on.
+//! Generates the compatibility list in the documentation from the parser's keyword tables and the
+//! engine's support level for each entry.
 //!
-//! After a change of either: `LB_UPDATE_DOCS=1 ./tests/run --test compatibility`.
+//! After changing either, run `LB_UPDATE_DOCS=1 ./tests/run --test compatibility`.
 
 use haproxy_cfg_parser::model::Class;
 use haproxy_cfg_parser::tables::{self, Row};
@@ -11,19 +11,19 @@ use std::fmt::Write as _;
 use std::fs;
 use std::path::Path;
 
-/// The whole list, all of it printed.
+/// Path of the generated compatibility list.
 const LIST: &str = "docs/compatibility.md";
 
-/// Names of one kind, by what lb does about them.
+/// One category of keywords, grouped by support level.
 struct Kind {
     title: &'static str,
     full: BTreeSet<String>,
     ignored: BTreeSet<String>,
-    /// By reason.
+    /// Rejected keywords, grouped by reason.
     refused: BTreeMap<&'static str, BTreeSet<String>>,
 }
 
-/// The kinds in the order in which they are printed: a title, and which rows.
+/// Title of a category and a predicate that selects its table entries.
 type Selection = (&'static str, fn(&Row) -> bool);
 
 const KINDS: &[Selection] = &[
@@ -80,7 +80,7 @@ fn kinds() -> Vec<Kind> {
     KINDS.iter().map(of).collect()
 }
 
-/// The table of counts.
+/// Renders the table of keyword counts per category.
 fn summary(kinds: &[Kind]) -> String {
     let mut text = "| | accepted | ignored with a notice | refused |\n|---|--:|--:|--:|\n".to_owned();
     for Kind { title, full, ignored, refused } in kinds {
@@ -95,7 +95,7 @@ fn listed(names: &BTreeSet<String>) -> String {
     names.join(", ")
 }
 
-/// The whole of [`LIST`].
+/// Renders the contents of the file at [`LIST`].
 fn list(kinds: &[Kind]) -> String {
     let mut text = "# What lb makes of HAProxy's language\n\n\
         Printed from the program's tables by `tests/compatibility.rs`; not written by hand.\n\n\
@@ -122,7 +122,7 @@ fn list(kinds: &[Kind]) -> String {
     text
 }
 
-/// Compares a file with what it must be, or makes it so.
+/// Compares a file with `expected`, or overwrites it if `LB_UPDATE_DOCS` is set.
 fn settle(path: &str, expected: &str) {
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);
     if std::env::var_os("LB_UPDATE_DOCS").is_some() {

@@ -1,5 +1,4 @@
-//! Servers that come and go by themselves (`discover`): from a file, and from Consul, Docker and Kubernetes that speak
-//! their real interfaces.
+//! Service discovery (`discover`) from a file and from mock Consul, Docker and Kubernetes APIs.
 
 use lb_harness::{Answering, Launch, Proxy, ask, command, eventually, loopback};
 use nix::sys::signal::Signal;
@@ -19,7 +18,7 @@ use tokio_util::sync::CancellationToken;
 
 const LIMIT: Duration = Duration::from_secs(20);
 
-/// lb with a backend that has what this line finds.
+/// A running lb with one backend that uses a `discover` directive.
 struct Site {
     proxy: Proxy,
     front: SocketAddr,
@@ -40,7 +39,7 @@ impl Site {
         )
     }
 
-    /// Names, addresses, weights and requests served of the backend's servers.
+    /// Returns the name, address, weight and session count of each server in the backend.
     fn servers(&self) -> Vec<(String, String, String, u64)> {
         let said = command(&self.proxy.dir().join("cli.sock"), "show stat", LIMIT).unwrap();
         let head: Vec<_> = said.lines().next().unwrap().split(',').collect();
@@ -80,7 +79,7 @@ impl Site {
 fn servers_of_a_file_come_and_go_and_outlive_reloads() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("servers");
-    // As one does it: a new file in the old one's place.
+    // Replace the file atomically, as a deployment tool would.
     let write = |text: &str| {
         fs::write(file.with_extension("new"), text).unwrap();
         fs::rename(file.with_extension("new"), &file).unwrap();
@@ -100,12 +99,12 @@ fn servers_of_a_file_come_and_go_and_outlive_reloads() {
         site.servers()
     );
 
-    // What cannot be read changes nothing, and is told once.
+    // An invalid file changes nothing and is logged once.
     write("one\n");
     assert!(eventually(LIMIT, || site.proxy.stderr().contains("line 1: it is not NAME IP:PORT")));
     site.expect(&["one", "two"]);
 
-    // While it reloads, nobody finds the backend empty: with the same line, and with another.
+    // The backend is never empty during a reload, whether or not the directive changes.
     let (front, end) = (site.front, CancellationToken::new());
     let until = end.clone();
     let client = thread::spawn(move || {
@@ -148,15 +147,15 @@ fn servers_of_a_file_come_and_go_and_outlive_reloads() {
     assert_eq!(site.status(), 503);
 }
 
-/// Consul, as far as `/v1/health/service` goes: it answers a query with an index once it has a later one.
+/// Mock of Consul's `/v1/health/service` endpoint, with blocking queries.
 #[derive(Default)]
 struct Consul {
-    /// The index, and what is there.
+    /// Current index and response body.
     state: Mutex<(u64, String)>,
     changed: Condvar,
-    /// It answers as one without a leader.
+    /// When set, responds with 500 like a Consul cluster without a leader.
     away: AtomicBool,
-    /// First lines and tokens of requests.
+    /// Request line and token of each request received.
     asked: Mutex<Vec<(String, String)>>,
 }
 
@@ -231,7 +230,7 @@ fn servers_of_consul_follow_its_health_and_stay_while_it_is_away() {
     assert_eq!(asked[0], ("GET /v1/health/service/web?passing HTTP/1.1".into(), "secret".into()));
     assert!(asked[1].0.contains("/web?passing&index=5&wait=20s "), "{asked:?}");
 
-    // The next query waits for a change already.
+    // Wait until the next blocking query is pending.
     assert!(eventually(LIMIT, || consul.asked.lock().unwrap().len() >= 3));
     consul.away.store(true, Ordering::Relaxed);
     consul.set(&[("n1", "web", one)]);
@@ -247,7 +246,7 @@ fn servers_of_consul_follow_its_health_and_stay_while_it_is_away() {
     assert_eq!(told(), 1);
 }
 
-/// One request's head, from a stream that may go on.
+/// Reads one request head without consuming any bytes after it.
 fn head(stream: &mut impl Read) -> Option<String> {
     let (mut head, mut byte) = (Vec::new(), [0]);
     while !head.ends_with(b"\r\n\r\n") {
@@ -297,19 +296,19 @@ fn servers_of_docker_are_its_containers() {
     site.expect(&["web-3"]);
 }
 
-/// Kubernetes' API, as far as EndpointSlices go: lists, and watches that tell each event after a version.
+/// Mock of the Kubernetes EndpointSlice API, supporting list and watch requests.
 #[derive(Default)]
 struct Kubernetes {
-    /// The version and what happened up to it: version, kind, object.
+    /// Watch events: resource version, event type and object.
     events: Mutex<Vec<(u64, &'static str, serde_json::Value)>>,
     changed: Condvar,
-    /// What a list has.
+    /// Response to a list request.
     list: Mutex<serde_json::Value>,
     asked: Mutex<Vec<String>>,
 }
 
 impl Kubernetes {
-    /// One by TLS, with this certificate and key.
+    /// Starts a TLS server with the certificate and key in `pem`.
     fn start(pem: &Path) -> (SocketAddr, Arc<Self>) {
         let mut acceptor = SslAcceptor::mozilla_intermediate_v5(SslMethod::tls_server()).unwrap();
         acceptor.set_certificate_chain_file(pem).unwrap();
@@ -395,7 +394,7 @@ fn servers_of_kubernetes_are_its_ready_endpoints() {
     api.tell(12, "BOOKMARK", json!({"kind": "EndpointSlice", "metadata": {"resourceVersion": "12"}}));
     api.tell(13, "MODIFIED", Kubernetes::slice(13, &[("web-b", one)]));
     site.expect(&["web-b"]);
-    // One list and one watch were enough.
+    // lb needed only one list request and one watch.
     let asked = api.asked.lock().unwrap().clone();
     let path = "GET /apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io%2Fservice-name%3Dweb";
     assert!(
@@ -407,7 +406,7 @@ fn servers_of_kubernetes_are_its_ready_endpoints() {
     );
     assert!(asked[1].contains("&watch=1&allowWatchBookmarks=true&resourceVersion=10&"), "{asked:#?}");
 
-    // Its history is gone: all is listed anew, and nothing is told, for nothing was wrong.
+    // An expired resource version (410) triggers a new list request and is not logged as an error.
     api.list(30, &[("web-c", one)]);
     api.tell(14, "ERROR", json!({"kind": "Status", "code": 410, "reason": "Expired"}));
     site.expect(&["web-c"]);

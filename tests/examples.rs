@@ -1,4 +1,5 @@
-//! The files in `examples/` are good, for lb and for HAProxy 3.2, and so are those of the package.
+//! Checks that the files in `examples/` are valid for lb and HAProxy 3.2, and checks the packaged
+//! files.
 
 use lb_harness::debian;
 use std::path::Path;
@@ -20,7 +21,7 @@ fn every_example_is_good_without_a_warning() {
     }
 }
 
-/// What `[package.metadata.deb]` packs is there.
+/// Every asset listed in `[package.metadata.deb]` exists.
 #[test]
 fn all_that_the_package_holds_exists() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
@@ -38,7 +39,7 @@ fn all_that_the_package_holds_exists() {
     }
 }
 
-/// Names in the unit of lb, and what stands for them where lb is in HAProxy's place.
+/// Strings in lb's systemd unit and their replacements in the unit that substitutes for HAProxy's.
 const NAMES: [(&str, &str); 4] = [
     ("/usr/sbin/lb", "/usr/sbin/haproxy"),
     ("/run/lb", "/run/haproxy"),
@@ -54,7 +55,8 @@ fn haproxys_unit_is_lbs_under_its_name() {
     assert_eq!(std::fs::read_to_string(packaging.join("as-haproxy/haproxy.service")).unwrap(), expected);
 }
 
-/// The commands of the unit are ones that lb takes, and a reload with a wrong file fails before the signal, and says why.
+/// lb accepts the unit's `ExecReload` command line. With an invalid configuration it fails, with a
+/// message, before the reload signal is sent.
 #[test]
 fn the_unit_checks_a_file_before_it_reloads() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));

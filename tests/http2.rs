@@ -1,5 +1,5 @@
-//! Servers of HTTP/2 that do what no server of `tests/vtc` may: haproxy answers 502 for a request that a server has refused, and lb
-//! sends it again.
+//! HTTP/2 server behaviour that `tests/vtc` cannot cover because lb differs from HAProxy: when a
+//! server refuses a stream, HAProxy returns 502 and lb retries the request.
 
 use lb_harness::{Launch, loopback};
 use std::error::Error;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// Types of frames (RFC 9113 section 6).
+/// Frame types (RFC 9113 section 6).
 const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
@@ -22,7 +22,7 @@ fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
 }
 
-/// The next frame of one of these types: its type, its stream and its payload.
+/// Reads frames until one has a type in `kinds`. Returns its type, stream ID and payload.
 fn next(stream: &mut TcpStream, kinds: &[u8]) -> std::io::Result<(u8, u32, Vec<u8>)> {
     loop {
         let mut head = [0; 9];
@@ -36,13 +36,14 @@ fn next(stream: &mut TcpStream, kinds: &[u8]) -> std::io::Result<(u8, u32, Vec<u
     }
 }
 
-/// Says hello to lb, which has said it first.
+/// Reads lb's connection preface and sends an empty SETTINGS frame.
 fn greet(stream: &mut TcpStream) -> std::io::Result<()> {
     stream.read_exact(&mut [0; 24])?;
     stream.write_all(&frame(SETTINGS, 0, 0, &[]))
 }
 
-/// Answers a request once another has come on a connection of its own.
+/// Accepts two connections with one request each, and responds only once both requests have
+/// arrived.
 fn wait_for_another(listener: &TcpListener) -> std::io::Result<()> {
     let mut waiting = Vec::new();
     for _ in 0..2 {
@@ -57,7 +58,8 @@ fn wait_for_another(listener: &TcpListener) -> std::io::Result<()> {
     waiting.iter_mut().try_for_each(|(stream, _)| stream.read_to_end(&mut Vec::new()).map(drop))
 }
 
-/// Refuses the first request, goes away before the second, and answers the third with the body that it has.
+/// Refuses the first attempt with REFUSED_STREAM and the second with GOAWAY, then echoes the body
+/// of the third.
 fn refuse_twice(listener: &TcpListener) -> std::io::Result<()> {
     let (mut first, _) = listener.accept()?;
     greet(&mut first)?;
@@ -70,7 +72,7 @@ fn refuse_twice(listener: &TcpListener) -> std::io::Result<()> {
     let (_, id, _) = next(&mut second, &[HEADERS])?;
     let (_, _, body) = next(&mut second, &[DATA])?;
     second.write_all(&[frame(HEADERS, 4, id, &[0x88]), frame(DATA, 1, id, &body)].concat())?;
-    // Until lb has gone.
+    // Wait for lb to close the connection.
     second.read_to_end(&mut Vec::new()).map(drop)
 }
 
@@ -83,7 +85,8 @@ fn ask(front: SocketAddr) -> Result<String, Box<dyn Error>> {
     Ok(answer)
 }
 
-/// Has requests made through lb to a server that does what `serve` does; gives the answers.
+/// Sends `requests` concurrent requests through lb to a server run by `serve`, and returns the
+/// responses.
 fn through(
     global: &str,
     requests: usize,

@@ -1,9 +1,10 @@
-//! Modules have an order in which none names a higher one: a crate can be read from the ground up.
+//! Checks module layering: no module refers to a higher layer, so a crate can be read bottom-up.
 
 use lb_harness::layers::breaches;
 use std::path::Path;
 
-/// Folders of crates, each with its floors from the highest to the lowest. Modules of one floor may name each other.
+/// Crate directories, each with its layers from highest to lowest. Modules in one layer may refer
+/// to each other.
 const CRATES: &[(&str, &[&str])] = &[
     (
         "haproxy-cfg-parser",
@@ -33,10 +34,10 @@ const CRATES: &[(&str, &[&str])] = &[
             "admin extension",
             "compile",
             "stats pulse",
-            // What runs.
+            // Runtime tasks.
             "http::client http::exchange http::multiplex http::private http::relay tcp arrival \
              check::driver check::script::run discover::run resolve::run log::deliver mail::deliver otel::deliver peers::run acme::run renewal",
-            // The language, whose parts are recursive.
+            // The configuration language, whose modules are mutually recursive.
             "exchange sample acl rule log proxy server balance forwarded connect service check discover resolve mail otel plan table peers cache http tls acme http_client",
             "permit privileged sys task",
         ],

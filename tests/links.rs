@@ -1,9 +1,9 @@
-//! Links between pages of the documentation lead to a file that is there, and to a heading that it has.
+//! Checks that links in the documentation point to existing files and headings.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// Folders with pages.
+/// Directories that contain Markdown pages.
 const FOLDERS: &[&str] = &[
     "",
     "docs",
@@ -16,7 +16,7 @@ const FOLDERS: &[&str] = &[
     "haproxy-cfg-parser",
 ];
 
-/// Lines that are no code.
+/// Returns the lines outside fenced code blocks.
 fn prose(text: &str) -> impl Iterator<Item = &str> {
     let mut is_code = false;
     text.lines().filter(move |line| {
@@ -26,14 +26,14 @@ fn prose(text: &str) -> impl Iterator<Item = &str> {
     })
 }
 
-/// What a heading is called in links to it.
+/// Returns the link anchor for a heading.
 fn anchor(heading: &str) -> String {
     let text = heading.trim_start_matches('#').trim().to_lowercase();
     let kept = text.chars().filter(|c| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_'));
     kept.map(|c| if c == ' ' { '-' } else { c }).collect()
 }
 
-/// What stands in the parentheses of `[text](...)`.
+/// Returns the target of each `[text](target)` link in `line`.
 fn links(line: &str) -> impl Iterator<Item = &str> {
     line.split("](").skip(1).filter_map(|rest| Some(rest.split_once(')')?.0))
 }

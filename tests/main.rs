@@ -1,4 +1,5 @@
-//! All integration suites in one binary, so that they are compiled and linked once. README.md describes them.
+//! All integration suites in one binary, so that they are compiled and linked once. README.md
+//! describes them.
 #![allow(clippy::unwrap_used, clippy::expect_used)]
 
 mod answers;

@@ -1,13 +1,13 @@
-//! The manual's pages and the shells' completions that packages hold are what the program prints of its own tables.
+//! Checks that the packaged man pages and shell completions match the output of `lb --print`.
 //!
-//! After a change of these: `LB_UPDATE_DOCS=1 ./tests/run --test manual`.
+//! To regenerate them, run `LB_UPDATE_DOCS=1 ./tests/run --test manual`.
 
 use lb_harness::debian::Tool;
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-/// Where each file is kept.
+/// Name and directory of each generated file.
 const KEPT: &[(&str, &str)] = &[
     ("lb.1", "packaging/manual"),
     ("haproxy.cfg.5", "packaging/manual"),

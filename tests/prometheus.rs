@@ -1,4 +1,5 @@
-//! The Prometheus exporter from outside: numbers that move, checked by promtool, and scraped by a real Prometheus.
+//! End-to-end tests of the Prometheus exporter: counters increase, promtool accepts the output and
+//! a real Prometheus scrapes it.
 
 use lb_harness::{Launch, Proxy, Script, Server, debian, eventually, loopback};
 use std::collections::BTreeMap;
@@ -11,11 +12,11 @@ use std::time::Duration;
 
 const LIMIT: Duration = Duration::from_secs(30);
 
-/// What a request with these lines is answered, to the end of the connection.
+/// Sends a GET request, reads until the connection closes and returns the response body.
 fn get(to: SocketAddr, path: &str) -> String {
     let mut stream = TcpStream::connect(to).unwrap();
     stream.set_read_timeout(Some(LIMIT)).unwrap();
-    // Chunks would stand between the lines.
+    // Use HTTP/1.0 so that chunk headers do not appear between the metric lines.
     stream.write_all(format!("GET {path} HTTP/1.0\r\nhost: a\r\n\r\n").as_bytes()).unwrap();
     let mut answer = Vec::new();
     stream.read_to_end(&mut answer).unwrap();
@@ -23,13 +24,13 @@ fn get(to: SocketAddr, path: &str) -> String {
     answer.split_once("\r\n\r\n").map_or(String::new(), |(_, body)| unchunked(body))
 }
 
-/// HAProxy sends chunks to clients of HTTP/1.0 too.
+/// Decodes `body` if it is chunked. HAProxy sends chunked responses even to HTTP/1.0 clients.
 fn unchunked(body: &str) -> String {
     lb_harness::framing::unchunked(body.as_bytes())
         .map_or_else(|| body.to_owned(), |whole| String::from_utf8_lossy(&whole).into_owned())
 }
 
-/// A proxy with a good server, one that answers 500, one in maintenance, and one that is not there.
+/// A proxy with four servers: healthy, returning 500, in maintenance and unreachable.
 struct Stand {
     _good: Server,
     _bad: Server,
@@ -61,7 +62,7 @@ impl Stand {
         Self { _good: good, _bad: bad, front, _proxy: proxy }
     }
 
-    /// Mixed requests.
+    /// Sends a mix of successful, denied and failing requests.
     fn traffic(&self) {
         for _ in 0..20 {
             for path in ["/", "/a/longer/path", "/denied", "/own", "/bad", "/no-answer"] {
@@ -71,7 +72,7 @@ impl Stand {
         get(self.front, "/gone");
     }
 
-    /// Samples by name and labels.
+    /// Returns the current samples, keyed by metric name and labels.
     fn scrape(&self) -> BTreeMap<String, f64> {
         let text = get(self.front, "/metrics");
         let lines = text.lines().filter(|line| !line.starts_with('#'));
@@ -128,18 +129,20 @@ fn promtool_finds_no_error() {
     check.stdin.take().unwrap().write_all(text.as_bytes()).unwrap();
     let done = check.wait_with_output().unwrap();
     let said = String::from_utf8_lossy(&done.stderr) + String::from_utf8_lossy(&done.stdout);
-    // It also dislikes some of HAProxy's names, which stay as dashboards know them.
+    // promtool also complains about some of HAProxy's metric names, which are kept for existing
+    // dashboards.
     let errors: Vec<&str> = said.lines().filter(|line| !is_style(line)).collect();
     assert!(errors.is_empty(), "{errors:?}");
     assert!(!said.contains("error while linting"), "{said}");
 }
 
-/// What promtool says of names: HAProxy's own are interface, those of lb must please it.
+/// Returns whether a promtool message concerns one of HAProxy's metric names. Those are fixed; lb's
+/// own must pass the linter.
 fn is_style(line: &str) -> bool {
     line.starts_with("haproxy_")
 }
 
-/// A child that is killed in the end.
+/// Child process that is killed on drop.
 struct Killed(Child);
 
 impl Drop for Killed {

@@ -1,4 +1,4 @@
-//! Servers that connect themselves (`rhttp@`): lb with lb, and with haproxy on either side.
+//! Reverse HTTP (`rhttp@`) between two lb instances, and with HAProxy on either side.
 
 use lb_harness::{Answer, Launch, Proxy, ask, debian, eventually, loopback};
 use std::error::Error;
@@ -20,7 +20,7 @@ defaults
     timeout server 10s
 ";
 
-/// Who has clients, and waits for its server at `private`.
+/// Starts the proxy that serves clients on `front` and accepts reverse connections on `private`.
 fn edge(program: &Path, front: SocketAddr, private: SocketAddr) -> io::Result<Proxy> {
     let config = format!(
         "{HEAD}frontend public
@@ -36,7 +36,7 @@ backend inside
     Launch::new(program).config(&config).listening_on(front).listening_on(private).start()
 }
 
-/// The server, which nobody connects to.
+/// Starts the server that connects out to the edge proxy and has no listening port.
 fn device(program: &Path, private: SocketAddr) -> io::Result<Proxy> {
     let config = format!(
         "{HEAD}frontend device

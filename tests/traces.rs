@@ -1,4 +1,5 @@
-//! `filter opentelemetry`: spans of requests reach a collector over OTLP, and a collector that is not there is nobody's loss.
+//! `filter opentelemetry`: request spans reach a collector over OTLP, and an unreachable collector
+//! does not affect requests.
 
 use lb_harness::{Launch, Proxy, Script, Server, ask, eventually, loopback};
 use nix::sys::signal::Signal;
@@ -12,7 +13,8 @@ use std::time::Duration;
 const LIMIT: Duration = Duration::from_secs(20);
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// A request, and what the server says: in the client's trace, if it has one.
+/// Scopes that create a request span and a server span, continuing the client's trace if it sent
+/// one.
 const SCOPES: &str = r#"
     otel-scope continues
         extract "-client"
@@ -39,7 +41,7 @@ const SCOPES: &str = r#"
         otel-event on-http-reply
 "#;
 
-/// lb with a traced frontend, its files beside it.
+/// A running lb with a traced frontend, and the filter's configuration files.
 struct Site {
     proxy: Proxy,
     front: SocketAddr,
@@ -98,7 +100,7 @@ signals:
     fs::write(folder.join("otel.yml"), setup).unwrap();
 }
 
-/// Requests that a collector has got as a whole.
+/// Returns the head and JSON body of each complete request that the collector received.
 fn exports(collector: &Server) -> Vec<(String, Value)> {
     let whole = |text: String| {
         let (head, body) = text.split_once("\r\n\r\n")?;
@@ -115,7 +117,7 @@ fn spans(collector: &Server) -> Vec<Value> {
         .collect()
 }
 
-/// The spans of a name, once there are so many in all.
+/// Waits until the collector has `count` spans in total, then returns those called `name`.
 #[track_caller]
 fn named(collector: &Server, count: usize, name: &str) -> Vec<Value> {
     assert!(eventually(LIMIT, || spans(collector).len() >= count), "{:#?}", spans(collector));
@@ -153,7 +155,7 @@ fn requests_are_traced_in_the_clients_trace_or_in_their_own() {
     assert!(head.starts_with("POST /v1/traces HTTP/1.1") && head.contains("X-Tenant: shop"), "{head}");
     assert_eq!(body["resourceSpans"][0]["resource"]["attributes"][0]["value"]["stringValue"], "edge");
 
-    // Whoever does not record its trace has none recorded here, and who has none gets one.
+    // An unsampled client trace is not recorded. A request without a trace starts a new one.
     assert_eq!(site.ask("/b", &[&format!("traceparent: 00-{trace}-{client}-00")]), 200);
     assert_eq!(site.ask("/c", &[]), 200);
     assert_eq!(site.ask("/no", &[]), 403);
@@ -188,7 +190,7 @@ fn a_dead_collector_fails_no_request_and_is_told_once() {
 #[test]
 fn a_reload_reads_the_files_again_and_a_stop_sends_what_waits() {
     let collector = Server::start(Script::answer(OK)).unwrap();
-    // Nothing is sent before somebody asks for it.
+    // With a one-hour batch delay, spans are only sent by an explicit flush.
     let mut site = Site::start(collector.addr(), 3_600_000, SCOPES);
     assert_eq!(site.ask("/", &[]), 200);
     write(
@@ -207,7 +209,8 @@ fn a_reload_reads_the_files_again_and_a_stop_sends_what_waits() {
 
     let mut site = Site::start(collector.addr(), 3_600_000, SCOPES);
     assert_eq!(site.ask("/", &[]), 200);
-    // A request ends a moment after its answer has gone out, and SIGTERM waits for none that runs.
+    // A request finishes shortly after its response is sent, and SIGTERM does not wait for requests
+    // in progress.
     let sessions = || lb_harness::command(&site.files.path().join("cli"), "show sess", LIMIT).unwrap();
     assert!(eventually(LIMIT, || !sessions().contains("fe=web")));
     site.proxy.signal(Signal::SIGTERM).unwrap();

@@ -1,5 +1,5 @@
-//! Visitors and messages kept apart: who may use whose connection to a server, what rules make of messages, and what is said
-//! when something ends early.
+//! HTTP edge cases: isolation of server connections between clients, the effect of rules on
+//! messages, and responses and logs when an exchange ends early.
 
 use lb_harness::{Client, Exchange, Launch, Proxy, Script, Server, Step, eventually, loopback};
 use std::error::Error;
@@ -14,7 +14,7 @@ const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// lb with these lines before its one server.
+/// Starts lb with a `listen` section that contains `lines` and a single server.
 fn lb(lines: &str, server: &Server, options: &str) -> Result<(Proxy, SocketAddr), Box<dyn Error>> {
     let front = loopback::free_port()?;
     let at = server.addr();
@@ -23,7 +23,7 @@ fn lb(lines: &str, server: &Server, options: &str) -> Result<(Proxy, SocketAddr)
     Ok((proxy, front))
 }
 
-/// Asks and waits for `end`, the last bytes of the answer; all of the answer.
+/// Sends `request` and returns the response up to its final bytes, `end`.
 fn ask(client: &Client, request: &str, end: &[u8]) -> Result<String, Box<dyn Error>> {
     let from = client.heard().bytes.len();
     client.send(request.replace('\n', "\r\n").as_bytes())?;
@@ -36,7 +36,7 @@ fn ask(client: &Client, request: &str, end: &[u8]) -> Result<String, Box<dyn Err
     }
 }
 
-/// Bytes that each connection to the server brought.
+/// Returns the data that the server received on each connection.
 fn brought(server: &Server) -> Vec<String> {
     server.heard().iter().map(|heard| String::from_utf8_lossy(&heard.bytes).into_owned()).collect()
 }
@@ -138,7 +138,8 @@ fn a_server_hears_that_its_client_has_left() -> Done {
     Ok(())
 }
 
-/// Runs one request against `lines` without a server; what the client and the log got.
+/// Sends one request to a frontend configured with `lines` and no backend. Returns the response and
+/// the log line.
 fn logged(lines: &str, request: &str) -> Result<(String, String), Box<dyn Error>> {
     let front = loopback::free_port()?;
     let config = format!("{DEFAULTS}frontend f\n bind {front}\n {lines}\n");
@@ -160,7 +161,7 @@ fn errors_keep_their_status_behind_pages() -> Done {
     let (answer, log) =
         logged(&format!("errorfile 403 {page}\n log-format %ST\n http-request deny"), request)?;
     assert_eq!((answer.lines().next(), &*log), (Some("HTTP/1.1 200 Fine"), "403"));
-    // Bytes that are no request have their page, too.
+    // A malformed request also gets its error page.
     let (answer, log) =
         logged(&format!("errorfile 400 {page}\n log-format %ST"), "GET / HTTP/1.1\nHost a\n\n")?;
     assert_eq!((answer.lines().next(), &*log), (Some("HTTP/1.1 200 Fine"), "400"));
@@ -283,7 +284,7 @@ fn what_a_frontend_sets_for_servers_ends_with_its_own_backend() -> Done {
     let proxy = Launch::new(crate::lb()).config(&config).listening_on(front).start()?;
     for (path, lines) in [("own", "1\n"), ("other", "1\n3\n")] {
         ask(&Client::connect(front)?, &format!("GET /{path} HTTP/1.1\nHost: a\n\n"), b"</html>\n")?;
-        // Lines are written behind answers, by whichever thread.
+        // The log line is written after the response, possibly by another thread.
         assert!(eventually(PATIENCE, || proxy.stdout() == lines), "{}", proxy.stdout());
     }
     Ok(())
@@ -353,7 +354,7 @@ fn an_early_answer_reaches_a_client_that_still_sends() -> Done {
 
 #[test]
 fn requests_that_wait_for_the_last_server_are_answered_when_it_goes() -> Done {
-    // This server never answers the first request.
+    // This server never responds to the first request.
     let server = Server::start(Script::steps(vec![Step::Request, Step::End]))?;
     let (proxy, front) =
         lb("timeout queue 1m\n stats enable\n stats uri /stats\n stats admin if TRUE", &server, "maxconn 1")?;

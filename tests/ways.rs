@@ -1,5 +1,6 @@
-//! From where, and by which way, connections to servers come: `source` with its port ranges, interfaces and other people's
-//! addresses, and values of our own in the PROXY header. What haproxy can is asked of haproxy too, where it is installed.
+//! Transport options for server connections: `source` with port ranges, interfaces and `usesrc`,
+//! and custom TLVs in the PROXY header. Features that HAProxy supports are also tested against it,
+//! if it is installed.
 
 use lb_harness::{Launch, debian, eventually, loopback, skip};
 use std::collections::BTreeSet;
@@ -18,7 +19,8 @@ const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
 type Done = Result<(), Box<dyn Error>>;
 
-/// A server that answers each request, and notes from where each connection came and what it said first.
+/// A server that responds to every request and records each connection's source address and first
+/// request.
 #[derive(Default)]
 struct Seen(Mutex<Vec<(SocketAddr, Vec<u8>)>>);
 
@@ -56,13 +58,13 @@ impl Seen {
         Ok((at, seen))
     }
 
-    /// What was noted since the last look.
+    /// Returns the connections recorded since the previous call.
     fn take(&self) -> Vec<(SocketAddr, Vec<u8>)> {
         std::mem::take(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-/// A connection from an address of loopback.
+/// Connects to `to` from the loopback address `from`.
 fn connect(from: Ipv4Addr, to: SocketAddr) -> Result<TcpStream, Box<dyn Error>> {
     let socket = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None)?;
     socket.bind(&SocketAddr::from((from, 0)).into())?;
@@ -71,7 +73,7 @@ fn connect(from: Ipv4Addr, to: SocketAddr) -> Result<TcpStream, Box<dyn Error>> 
     Ok(socket.into())
 }
 
-/// Asks once on a connection; the status.
+/// Sends one request on `stream` and returns the status code.
 fn ask(stream: &mut TcpStream, headers: &str) -> Result<String, Box<dyn Error>> {
     stream.write_all(format!("GET / HTTP/1.1\r\nHost: a\r\n{headers}\r\n").as_bytes())?;
     let mut said = Vec::new();
@@ -90,7 +92,8 @@ fn programs() -> Vec<PathBuf> {
     debian::HAPROXY.require().into_iter().chain([PathBuf::from(crate::lb())]).collect()
 }
 
-/// Each program with these lines before its one server's.
+/// Runs `check` against HAProxy and lb, each configured with `lines` and one server with the
+/// options in `server`.
 fn each(lines: &str, server: &str, check: impl Fn(&Path, SocketAddr, &Seen) -> Done) -> Done {
     for program in programs() {
         let (at, seen) = Seen::start()?;
@@ -102,10 +105,10 @@ fn each(lines: &str, server: &str, check: impl Fn(&Path, SocketAddr, &Seen) -> D
     Ok(())
 }
 
-/// An address that belongs to no test.
+/// Client source address that is outside every test's own address range.
 const CLIENT: Ipv4Addr = Ipv4Addr::new(127, 77, 1, 2);
 
-/// Where the connection of one request came from.
+/// Sends one request and returns the source address that the server observed.
 fn source_of(front: SocketAddr, seen: &Seen, headers: &str) -> Result<IpAddr, Box<dyn Error>> {
     let mut stream = connect(CLIENT, front)?;
     assert_eq!(ask(&mut stream, headers)?, "200");
@@ -129,7 +132,7 @@ fn connections_come_from_addresses_in_headers() -> Done {
     each("source 0.0.0.0 usesrc hdr_ip(x-forwarded-for,-1)", "", |_, front, seen| {
         let mut stream = connect(CLIENT, front)?;
         for last in [4, 5] {
-            // Another address in the next request of the same client: another connection.
+            // A different address in the client's next request requires a new server connection.
             let header = format!("X-Forwarded-For: 127.77.1.9, 127.77.1.{last}\r\n");
             assert_eq!(ask(&mut stream, &header)?, "200");
             let [(from, _)] = &seen.take()[..] else { return Err("not one connection".into()) };
@@ -180,8 +183,8 @@ fn privileges_that_are_given_away_are_missed_at_load() -> Done {
     Ok(())
 }
 
-/// `tfo` on both ends, seen in the counters of a network namespace of the test's own. (haproxy 2.6 sends the same file's
-/// requests after the handshake.)
+/// Enables `tfo` on both ends and checks the kernel counters in a private network namespace. With
+/// the same configuration, HAProxy 2.6 sends the request after the handshake.
 #[test]
 fn requests_travel_with_the_first_packet() -> Done {
     if !skip::unless_root() {
@@ -194,7 +197,7 @@ fn requests_travel_with_the_first_packet() -> Done {
                 backend b\n retry-on conn-failure empty-response response-timeout\n server s 127.0.0.1:81 tfo\n\
                 frontend g\n bind 127.0.0.1:81 tfo\n http-request return status 200 content-type text/plain string ok\n";
     std::fs::write(&file, format!("{DEFAULTS} {text}"))?;
-    // The first connection asks for the cookie that lets the others bring data.
+    // The first connection obtains the TFO cookie that lets later ones send data in the SYN.
     let script = "ip link set lo up && echo 3 > /proc/sys/net/ipv4/tcp_fastopen && { \"$0\" -db -f \"$1\" & } && \
                   for i in 1 2 3 4 5; do curl -s -o /dev/null -w '%{http_code} ' --retry 30 --retry-connrefused \
                   --retry-delay 1 http://127.0.0.1/; done; kill $!; wait $!; \
@@ -217,7 +220,7 @@ fn requests_travel_with_the_first_packet() -> Done {
     Ok(())
 }
 
-/// `set-proxy-v2-tlv-fmt`, which haproxy 2.6 does not know: one lb tells another.
+/// One lb sends TLVs to another with `set-proxy-v2-tlv-fmt`, which HAProxy 2.6 does not support.
 #[test]
 fn values_travel_in_proxy_headers() -> Done {
     let (at, seen) = Seen::start()?;
@@ -245,7 +248,7 @@ fn values_travel_in_proxy_headers() -> Done {
     Ok(())
 }
 
-/// A server at 0.0.0.0 is where the client wanted to go, or where rules say.
+/// A server with address 0.0.0.0 uses the client's original destination, or the one set by rules.
 #[test]
 fn clients_are_taken_to_where_they_wanted_to_go() -> Done {
     for program in programs() {
@@ -257,7 +260,7 @@ fn clients_are_taken_to_where_they_wanted_to_go() -> Done {
         );
         let _proxy = Launch::new(&program).config(&config).listening_on(front).start()?;
         let mut stream = connect(CLIENT, front)?;
-        // Back and forth on one connection of the client.
+        // Alternate between the two servers on one client connection.
         for (to, seen) in [(one, &first), (two, &second), (two, &second), (one, &first)] {
             let headers = format!("To: {}\r\nPort: {}\r\n", to.ip(), to.port());
             assert_eq!(ask(&mut stream, &headers)?, "200", "{}", program.display());
@@ -270,7 +273,8 @@ fn clients_are_taken_to_where_they_wanted_to_go() -> Done {
     Ok(())
 }
 
-/// `dispatch` and `option transparent`, which later versions have no more: one place without a name.
+/// `dispatch` and `option transparent`, removed in later HAProxy versions, forward to a single
+/// unnamed destination.
 #[test]
 fn proxies_without_servers() -> Done {
     for program in programs() {

@@ -1,4 +1,4 @@
-//! Properties of the workspace that keep builds short.
+//! Checks on the workspace layout that keep build times short.
 
 use std::collections::BTreeSet;
 use std::process::Command;
